@@ -168,6 +168,7 @@ func (c *conn) follow(r *frame.Reader, a frame.AttachRequest) {
 	answer.Window = frame.MaxWindow
 	answer.Confirm = a.Confirms
 	answer.Text = a.Text
+	answer.TimesOutput = true
 	if a.Tail {
 		answer.AckEvery = frame.MaxData
 	}
@@ -252,9 +253,9 @@ func (c *conn) receive(r *frame.Reader, w *writer) error {
 			if err != nil {
 				return err
 			}
-			if keys.isStale(view, c.s.spool.State().End, time.Now()) {
+			if keys.isStale(view, c.s.spool.State().End, c.s.latestRun.Load(), time.Now()) {
 				c.dropped.Store(true)
-				return nil // the client reconnects, and discards the keys
+				return nil // the client reconnects, and decides whether to resend the keys
 			}
 		case frame.Signal:
 			if c.s.cmd != nil {

@@ -117,11 +117,13 @@ func TestStaleKeys(t *testing.T) {
 		{"late, nothing unseen", frame.View{Offset: end, Clock: time.Second}, time.Hour, false},
 		{"late, unseen output", frame.View{Offset: 99, Clock: time.Second}, 2*time.Second + maxKeyDelay, true},
 		{"quiet, nothing unseen", frame.View{Offset: end, Clock: time.Minute, Quiet: true}, time.Minute, false},
-		{"only the output is stalled", frame.View{Offset: 99, Clock: time.Minute, Quiet: true}, time.Minute, true},
+		{"quiet, output in flight", frame.View{Offset: 90, Clock: time.Hour, Quiet: true}, time.Hour + frame.OnTime, false},
+		{"only the output is stalled", frame.View{Offset: 99, Clock: time.Hour, Quiet: true}, time.Hour + 2*frame.OnTime, true},
+		{"earlier output is stalled", frame.View{Offset: 89, Clock: time.Hour, Quiet: true}, time.Hour, true},
 	} {
 		start := time.Now()
 		clock := keyClock{arrived: start}
-		if got := clock.isStale(c.view, end, start.Add(c.after)); got != c.want {
+		if got := clock.isStale(c.view, end, &outputRun{90, start.Add(time.Hour)}, start.Add(c.after)); got != c.want {
 			t.Errorf("%s: got %t", c.name, got)
 		}
 	}

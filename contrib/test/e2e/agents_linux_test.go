@@ -79,7 +79,12 @@ func (b devBox) discardsBlindKeys() {
 	io.WriteString(window.terminal, "\n")
 	ask("2")
 	b.ssh.Refuse(false)
-	window.shows("Push 2?")
+	b.poll("the second notice", func() error {
+		if _, after, _ := strings.Cut(window.screen.String(), "Push 2?"); !strings.Contains(after[strings.LastIndex(after, "discarding keys")+1:], "discarded the keys") {
+			return errors.New(after)
+		}
+		return nil
+	})
 	window.answers("never", "answer 2 is [never]")
 	window.ends("")
 }

@@ -256,7 +256,7 @@ type follower struct {
 
 	transcript []byte // the Transcript frames of this connection that wait for their Skip frame
 	holding    bool   // keys are held until the missed output is shown
-	delivered  int64  // how much input the session host had when this connection began
+	typedEarly bool   // keys from before the first connection were discarded, and the user has not been told yet
 }
 
 // redial paces reconnect attempts. Its deadline and pauses are reset after a connection that delivered output
@@ -295,6 +295,7 @@ func (f *follower) connected(is bool) {
 func newFollower(a Attachment, from int64) *follower {
 	f := &follower{Attachment: a, at: from, input: newSendBuffer()}
 	f.back = newRedial(a.Patience)
+	f.input.keyboard = a.Keyboard
 	return f
 }
 

@@ -18,6 +18,7 @@ type uplink struct {
 	s     *Stream
 	keys  *keyWatch
 	acks  chan int64
+	pongs chan string // payloads for keyWatch.appendAfterPong
 	done  chan struct{}
 	reads atomic.Int64 // incremented before and after each read, so it is odd while a read is in progress
 
@@ -32,6 +33,17 @@ func (u *uplink) ack(offset int64) {
 	default:
 	}
 	u.acks <- offset
+}
+
+// pong passes a Pong to the sending goroutine. A probe may be dropped, but the one outstanding check always fits.
+func (u *uplink) pong(ping string) {
+	if ping == pingProbe && len(u.pongs) > 0 {
+		return
+	}
+	select {
+	case u.pongs <- ping:
+	default:
+	}
 }
 
 // run sends queued input and control frames until u.done is closed or a write fails. "sent" is the number of
@@ -52,9 +64,9 @@ func (u *uplink) run(sent int64) error {
 		buf = buf[:0]
 		switch {
 		case len(chunk) > 0:
-			buf = u.keys.appendForKeys(buf, sent+int64(len(chunk)))
-			buf = frame.AppendData(buf, frame.Stdin, sent, chunk)
-			sent += int64(len(chunk))
+			var n int
+			buf, n = u.keys.appendKeys(buf, sent, chunk)
+			sent += int64(n)
 			buf = u.small(buf) // interleave control frames, so that a long input does not delay them
 		case eof && !eofSent:
 			buf = u.appendEndOfInput(buf, sent)
@@ -68,6 +80,8 @@ func (u *uplink) run(sent int64) error {
 			case <-heartbeat.C:
 				buf = frame.AppendOffset(buf, frame.Ack, 0) // has no other effect
 				buf = u.keys.appendHeartbeat(buf)
+			case ping := <-u.pongs:
+				buf = u.keys.appendAfterPong(buf, ping)
 			case <-u.keys.due():
 				buf = u.keys.escalate(buf)
 			case offset := <-u.acks:
@@ -150,14 +164,10 @@ type sendBuffer struct {
 	base    int64 // offset of buf[0]
 	buf     []byte
 	eof     bool
-	held    bool        // see follower.holdKeys
-	views   []inputView // for the unacknowledged keys that were sent
 	stopped bool
 	changed chan struct{} // closed and replaced after every change
+	keyGuard
 }
-
-// inputView says that the output below `shown` was on the screen when the input up to `end` was first sent.
-type inputView struct{ end, shown int64 }
 
 func newSendBuffer() *sendBuffer {
 	return &sendBuffer{writer: rand.Text()[:16], window: frame.Window, changed: make(chan struct{})}
@@ -203,7 +213,11 @@ func (b *sendBuffer) fill(r io.Reader) {
 		}
 		skip := min(b.skip, int64(n))
 		b.skip -= skip
-		b.buf = append(b.buf, p[skip:n]...)
+		input := p[skip:n]
+		if b.keyboard != nil {
+			input = b.admitKeys(input)
+		}
+		b.buf = append(b.buf, input...)
 		b.eof = err != nil && !errors.Is(err, ErrDetached)
 		b.signal()
 		b.mu.Unlock()
@@ -230,44 +244,6 @@ func (b *sendBuffer) from(offset int64) (chunk []byte, eof bool, more <-chan str
 	return chunk, b.eof, b.changed
 }
 
-func (b *sendBuffer) noteShown(end, shown int64) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	if len(b.views) == 0 || end > b.views[len(b.views)-1].end {
-		b.views = append(b.views, inputView{end, shown})
-	}
-}
-
-// shownAt returns how much output was shown when the input at an offset was first sent, or `now` if it never was.
-func (b *sendBuffer) shownAt(offset, now int64) int64 {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	for _, view := range b.views {
-		if view.end > offset {
-			return view.shown
-		}
-	}
-	return now
-}
-
-func (b *sendBuffer) hold(held bool) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	b.held = held
-}
-
-// discardFrom ends a hold. It removes the input from an offset on, and returns it.
-func (b *sendBuffer) discardFrom(offset int64) (discarded []byte) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	kept := min(max(offset-b.base, 0), int64(len(b.buf)))
-	b.buf, discarded = b.buf[:kept:kept], b.buf[kept:]
-	b.views = nil
-	b.held = false
-	b.signal()
-	return discarded
-}
-
 // forgotten reports whether the input at offset `taken` has already been discarded from the buffer.
 func (b *sendBuffer) forgotten(taken int64) bool {
 	b.mu.Lock()
@@ -283,7 +259,11 @@ func (b *sendBuffer) acknowledged(offset int64) {
 		return
 	}
 	b.skip += max(0, n-int64(len(b.buf))) // bytes that an earlier process sent and that fill() has yet to read
-	b.buf = b.buf[min(n, int64(len(b.buf))):]
+	n = min(n, int64(len(b.buf)))
+	if b.keyboard != nil {
+		b.acked = appendRecent(b.acked, b.buf[:n])
+	}
+	b.buf = b.buf[n:]
 	b.base = offset
 	for len(b.views) > 0 && b.views[0].end <= offset {
 		b.views = b.views[1:]
@@ -295,5 +275,6 @@ func (b *sendBuffer) stop() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.stopped = true
+	b.stopPause()
 	b.signal()
 }

@@ -65,18 +65,20 @@ func (f *follower) serve(ctx context.Context, s *Stream) (*frame.ExitStatus, err
 	f.giveUp = time.Time{}
 	f.connected(true)
 	f.transcript = nil
-	f.holdKeys(attached, !f.begun)
+	f.holdKeys(attached)
 	if !f.begun && f.Stdin != nil {
 		go f.input.fill(f.Stdin) // a read of stdin cannot be interrupted, so this goroutine may never exit
 	}
 	f.begun = true
-	up := &uplink{f: f, s: s, keys: newKeyWatch(f), acks: make(chan int64, 1), done: make(chan struct{})}
+	up := &uplink{f: f, s: s, acks: make(chan int64, 1), pongs: make(chan string, 2), done: make(chan struct{})}
+	up.keys = newKeyWatch(f, attached.TimesOutput)
 	up.keepsInputOpen = f.joins && attached.PTY
 	var wg sync.WaitGroup
 	defer func() {
 		close(up.done)
 		s.Close() // unblocks the uplink if it is stuck in a write
 		wg.Wait()
+		f.input.hold(attached.Stdin) // the screen is no longer current
 	}()
 	wg.Go(func() {
 		if up.run(attached.Stdin) != nil {
@@ -117,7 +119,7 @@ func (f *follower) skip(payload []byte) error {
 	if !gap.Whole {
 		f.Skipped(gap.From, gap.To)
 	}
-	f.releaseKeys(gap.To)
+	f.noteShown(gap.To, nil)
 	f.at = gap.To
 	shown := []byte(gap.Modes)
 	if f.replay != nil {
@@ -172,8 +174,7 @@ func (f *follower) receive(s *Stream, up *uplink, ackEvery int64) (*frame.ExitSt
 			if offset != f.at {
 				return nil, &finalError{fmt.Errorf("%w: the output starts at offset %d instead of %d", frame.ErrMalformed, offset, f.at)}
 			}
-			f.releaseKeys(f.at + int64(len(data)))
-			up.keys.noteShown(f.at + int64(len(data)))
+			f.noteShown(f.at+int64(len(data)), data)
 			w := f.Stdout
 			if t == frame.Stderr {
 				w = f.Stderr
@@ -203,7 +204,7 @@ func (f *follower) receive(s *Stream, up *uplink, ackEvery int64) (*frame.ExitSt
 				f.Lost(from, to)
 			}
 			f.at = to
-			f.releaseKeys(to)
+			f.noteShown(to, nil)
 		case frame.Transcript:
 			if f.transcript, err = appendTranscript(f.transcript, p); err != nil {
 				return nil, &finalError{err}
@@ -222,6 +223,8 @@ func (f *follower) receive(s *Stream, up *uplink, ackEvery int64) (*frame.ExitSt
 			switch string(p) {
 			case pingInputSent:
 				return nil, &finalError{ErrDetached}
+			case pingProbe, pingCheck:
+				up.pong(string(p))
 			case "":
 				f.pending.confirm()
 			}
@@ -234,7 +237,6 @@ func (f *follower) receive(s *Stream, up *uplink, ackEvery int64) (*frame.ExitSt
 		case frame.Error:
 			return nil, refusedFrame(p)
 		}
-		up.keys.noteShown(f.at)
 		if f.at-acked >= ackEvery {
 			acked = f.at
 			up.ack(acked)

@@ -2,66 +2,24 @@ package agentclient
 
 import (
 	"fmt"
+	"math"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"fleet.example/fleet/core/protocol/wire/frame"
-	"fleet.example/fleet/core/text/ansi"
 )
-
-// The invariant: a key reaches a program only if the user has seen what the program printed before it, apart from the
-// output that is under way on a working connection. Two rules ensure that:
-//
-//   - A new connection discards the undelivered keys if there is output that was not shown when they were typed (see holdKeys).
-//   - Keys follow a Seen frame. If they arrive late, and there is unseen output, the session host closes the connection.
-
-// Keyboard says that Attachment.Stdin is a user's keyboard.
-type Keyboard struct {
-	// Drain discards the input that waits in the terminal, and reports whether there was any.
-	Drain func() bool
-	// Discarded is called after keys were discarded.
-	Discarded func()
-}
-
-// holdKeys starts a connection. If the user has not seen all output, no input is sent until releaseKeys.
-func (f *follower) holdKeys(attached frame.AttachedAnswer, isFirst bool) {
-	if f.Keyboard == nil {
-		return
-	}
-	joins := isFirst && f.joins
-	f.holding = (joins && attached.End > 0) || (f.reconnected && attached.End > f.input.shownAt(attached.Stdin, f.at))
-	f.input.hold(f.holding)
-	f.delivered = attached.Stdin
-	if joins && f.holding && f.Keyboard.Drain() {
-		f.Keyboard.Discarded()
-	}
-	f.releaseKeys(f.at)
-}
-
-// releaseKeys is called before the output up to an offset is shown. With the last missed output, it discards the held keys.
-func (f *follower) releaseKeys(shown int64) {
-	if !f.holding || shown < f.replayEnd {
-		return
-	}
-	f.holding = false
-	if ansi.ContainsTyped(f.input.discardFrom(f.delivered)) {
-		f.Keyboard.Discarded()
-	}
-}
 
 const (
 	// probeAfter is how long a key can stay unanswered before the client sends a Ping. Not every key has an echo.
-	probeAfter = 2 * time.Second
+	probeAfter = frame.OnTime
 	// lostAfter is how long after the key the client reports a lost connection.
 	lostAfter = 8 * time.Second
-	// quietAfter is how long a connection must be idle before a key could be the first sign of a stall.
-	quietAfter = 5 * time.Second
 )
 
 // Payloads of Ping. An empty one confirms a signal.
 const (
 	pingProbe     = "probe"
+	pingCheck     = "check" // see appendCheck
 	pingInputSent = "input"
 )
 
@@ -78,23 +36,25 @@ const (
 type keyWatch struct {
 	f     *follower
 	began time.Time
-	shown atomic.Int64 // the offset after the output that the user has seen
 	timer *time.Timer
 
-	mu               sync.Mutex
-	state            keyState
-	busy             bool // a frame is being written to the terminal, which can block
-	heardAt, typedAt time.Time
+	hostTimesOutput bool // see frame.AttachedAnswer.TimesOutput
+	// heldAt and checkedAt are the times of the first and the latest pingCheck for the held keys. Only the uplink uses them.
+	heldAt, checkedAt time.Time
+
+	mu      sync.Mutex
+	state   keyState
+	busy    bool // a frame is being written to the terminal, which can block
+	heardAt time.Time
 }
 
-func newKeyWatch(f *follower) *keyWatch {
+func newKeyWatch(f *follower, hostTimesOutput bool) *keyWatch {
 	if f.Keyboard == nil {
 		return nil
 	}
 	now := time.Now()
-	w := &keyWatch{f: f, began: now, heardAt: now, timer: time.NewTimer(probeAfter)}
+	w := &keyWatch{f: f, began: now, hostTimesOutput: hostTimesOutput, heardAt: now, timer: time.NewTimer(probeAfter)}
 	w.timer.Stop()
-	w.shown.Store(f.at)
 	return w
 }
 
@@ -123,44 +83,67 @@ func (w *keyWatch) noteIdle() {
 	w.heardAt = time.Now()
 }
 
-func (w *keyWatch) noteShown(offset int64) {
+// appendKeys appends the frames for the input at an offset, and returns how many bytes of input they carry.
+func (w *keyWatch) appendKeys(buf []byte, offset int64, input []byte) (frames []byte, sent int) {
 	if w != nil {
-		w.shown.Store(offset)
+		isQuiet := w.noteKey()
+		if isQuiet && !w.hostTimesOutput {
+			w.f.input.hold(offset)
+			buf = w.appendCheck(buf)
+			w.heldAt = w.checkedAt
+			return buf, 0
+		}
+		buf = frame.AppendSeen(buf, frame.View{Offset: w.f.input.seenAt(offset), Clock: time.Since(w.began), Quiet: isQuiet})
 	}
+	return frame.AppendData(buf, frame.Stdin, offset, input), len(input)
 }
 
-// appendForKeys appends the Seen frame for the input that ends at an offset.
-func (w *keyWatch) appendForKeys(buf []byte, inputEnd int64) []byte {
-	if w == nil {
-		return buf
-	}
-	view := w.view()
-	view.Quiet = w.noteKey()
-	w.f.input.noteShown(inputEnd, view.Offset)
-	return frame.AppendSeen(buf, view)
+// appendCheck asks whether a quiet connection still works, because an older session host cannot tell stalled output from
+// output in flight. This delays the first key after a silence by one round trip.
+func (w *keyWatch) appendCheck(buf []byte) []byte {
+	w.checkedAt = time.Now()
+	return frame.Append(buf, frame.Ping, []byte(pingCheck))
 }
 
-// appendHeartbeat keeps the session host's reference for delays recent, because clocks drift.
+// appendHeartbeat makes appendAfterPong run regularly, because clocks drift.
 func (w *keyWatch) appendHeartbeat(buf []byte) []byte {
 	if w == nil {
 		return buf
 	}
-	return frame.AppendSeen(buf, w.view())
+	return frame.Append(buf, frame.Ping, []byte(pingProbe))
 }
 
-func (w *keyWatch) view() frame.View {
-	return frame.View{Offset: w.shown.Load(), Clock: time.Since(w.began)}
+// appendAfterPong sends a Seen frame at a moment when the connection works. The session host measures the delay of the next
+// key against it.
+func (w *keyWatch) appendAfterPong(buf []byte, ping string) []byte {
+	if w == nil {
+		return buf
+	}
+	buf = frame.AppendSeen(buf, frame.View{Offset: math.MaxInt64, Clock: time.Since(w.began)})
+	limit := frame.QuietAfter // a repeated check must succeed on a slow link too
+	if w.checkedAt.Equal(w.heldAt) {
+		limit = frame.OnTime
+	}
+	switch {
+	case ping != pingCheck || w.heldAt.IsZero():
+	case time.Since(w.checkedAt) > limit: // newer output may be queued behind this Pong
+		w.noteKey()
+		return w.appendCheck(buf)
+	default:
+		w.f.input.releaseKeys(false, time.Since(w.heldAt) <= frame.OnTime)
+		w.heldAt = time.Time{}
+	}
+	return buf
 }
 
-// noteKey starts the wait for an answer. It reports whether the key follows a long silence in both directions.
+// noteKey starts the wait for an answer. It reports whether the key follows a long silence of the session host.
 func (w *keyWatch) noteKey() (isQuiet bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.busy {
 		return false
 	}
-	isQuiet = w.state == lost || min(time.Since(w.heardAt), time.Since(w.typedAt)) >= quietAfter
-	w.typedAt = time.Now()
+	isQuiet = time.Since(w.heardAt) >= frame.QuietAfter
 	if w.state == answered {
 		w.state = unanswered
 		w.timer.Reset(probeAfter)

@@ -36,7 +36,7 @@ func (d *display) Write(p []byte) (int, error) {
 	}
 	n, err := d.w.Write(p) // write before parsing, so that echoed keystrokes are not delayed
 	d.output.Scan(p[:n])
-	if d.note != "" && time.Now().After(d.noteUntil) {
+	if d.note != discardingKeys && time.Now().After(d.noteUntil) {
 		d.note = ""
 	}
 	if last, _ := utf8.DecodeLastRune(p); last != utf8.RuneError { // not within a character
@@ -48,7 +48,8 @@ func (d *display) Write(p []byte) (int, error) {
 // noteLasts is how long a note stays visible while the program keeps printing.
 const noteLasts = 5 * time.Second
 
-// announce shows a note without moving the program's output. The first output after noteLasts removes it.
+// announce shows a note without moving the program's output. The first output after noteLasts removes it, except
+// that discardingKeys stays until the next note.
 func (d *display) announce(text string) {
 	d.mu.Lock()
 	defer d.mu.Unlock()

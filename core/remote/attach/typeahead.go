@@ -9,12 +9,20 @@ import (
 	"fleet.example/fleet/core/command"
 )
 
-const discardedKeys = "discarded the keys that you typed before seeing this output"
+// Both notices fit in 80 columns with a short machine name. The second is longer, so that it covers the first.
+const (
+	discardingKeys = "you missed output; discarding keys until you pause"
+	discardedKeys  = "discarded the keys that you typed; check the screen"
+)
 
 // guardKeys returns the hooks with which a session drops keys that were typed at an outdated screen.
 func guardKeys(c *command.Call, announce func(text string)) *agentclient.Keyboard {
 	fd := int(c.Stdin.(interface{ Fd() uintptr }).Fd())
-	return &agentclient.Keyboard{Drain: func() bool { return drain(fd) }, Discarded: func() { announce(discardedKeys) }}
+	return &agentclient.Keyboard{
+		Drain:      func() bool { return drain(fd) },
+		Discarding: func() { announce(discardingKeys) },
+		Discarded:  func() { announce(discardedKeys) },
+	}
 }
 
 // drain reads the input that waits in a terminal, and reports whether there was any.

@@ -56,8 +56,24 @@ func TestReportsAreNotTyped(t *testing.T) {
 		"a": true, "\x1b": true, "\x1b[A": true, "\x1b[97;5u": true, "\x1b[200~text": true,
 		"": false, "\x1b[O": false, "\x1b[3;1R": false, "\x1b[?1u": false, "\x1b]11;rgb:0/0/0\a": false, "\x1b[97;1:3u": false,
 	} {
-		if IsTyped([]byte(input)) != want || ContainsTyped([]byte("\x1b[I"+input)) != want {
+		if IsTyped([]byte(input)) != want {
 			t.Errorf("%q: want %t", input, want)
+		}
+	}
+}
+
+func TestWithoutKeys(t *testing.T) {
+	for input, want := range map[string]string{
+		"rm x\r\x1b[A\x1bOP\x1b":       "",
+		"a\x03b\x1b[99;5uc":            "\x03\x1b[99;5u",
+		"a\x1b[Ib\x1b[3;1Rc":           "\x1b[I\x1b[3;1R",
+		"\x1b]11;rgb:0/0/0\ax":         "\x1b]11;rgb:0/0/0\a",
+		"\x1bP>|xterm\x1b\\x":          "\x1bP>|xterm\x1b\\",
+		"\x1b[200~rm x\r\x1b[201~":     "\x1b[200~\x1b[201~",
+		"\x1b]rm x\r\x1b_rm\x1b[1\x03": "\x03",
+	} {
+		if got := string(WithoutKeys([]byte(input))); got != want {
+			t.Errorf("WithoutKeys(%q) = %q, want %q", input, got, want)
 		}
 	}
 }

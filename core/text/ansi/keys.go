@@ -1,6 +1,7 @@
 package ansi
 
 import (
+	"bytes"
 	"slices"
 	"strings"
 )
@@ -103,14 +104,35 @@ func IsTyped(input []byte) bool {
 	return final >= 0 && KeyOf(input[:2+final+1]) != NoKey
 }
 
-// ContainsTyped is like IsTyped, but also looks behind reports, such as that of a window that gains the focus.
-func ContainsTyped(input []byte) bool {
-	var parser Tracker
-	for i, b := range input {
-		if !parser.InSequence() && IsTyped(input[i:]) {
-			return true
+// WithoutKeys removes what a user typed from a terminal's input. It keeps Ctrl-C, the terminal's reports, for which a program
+// may be waiting, and the brackets of a paste, without which a program could stay in paste mode.
+func WithoutKeys(input []byte) (kept []byte) {
+	for len(input) > 0 {
+		key, size := firstKey(input)
+		if key == Control('c') || key == NoKey || key == PasteStart || key == PasteEnd {
+			kept = append(kept, input[:size]...)
 		}
-		parser.scanByte(b)
+		input = input[size:]
 	}
-	return false
+	return kept
+}
+
+// firstKey decodes the start of the input. It treats the bytes of an incomplete sequence as separate keys.
+func firstKey(input []byte) (key Key, size int) {
+	if len(input) < 3 || input[0] != Escape {
+		return Key(input[0]), 1
+	}
+	isControl := input[1] == '['
+	end := 2 + slices.IndexFunc(input[2:], func(b byte) bool { return b < ' ' || (isControl && b >= '@') })
+	switch {
+	case end < 2:
+	case isControl && input[end] >= '@':
+		return KeyOf(input[:end+1]), end + 1
+	case strings.IndexByte("]P_", input[1]) < 0:
+	case input[end] == bell:
+		return NoKey, end + 1
+	case bytes.HasPrefix(input[end:], []byte{Escape, '\\'}):
+		return NoKey, end + 2
+	}
+	return Escape, 1
 }

@@ -125,6 +125,13 @@ const (
 const Heartbeat = 30 * time.Second
 
 const (
+	// OnTime is the longest round trip of a working connection.
+	OnTime = 2 * time.Second
+	// QuietAfter is how long a client must have received nothing before it sets View.Quiet.
+	QuietAfter = 5 * time.Second
+)
+
+const (
 	headerLen = 5
 	seenLen   = 17
 )
@@ -178,7 +185,7 @@ type Skipped struct {
 type View struct {
 	Offset int64         // the output below this offset was on the screen
 	Clock  time.Duration // the time since Attached arrived
-	Quiet  bool          // the client has heard nothing for several seconds, so it should have all output
+	Quiet  bool          // the client has received nothing for QuietAfter, so it should have all but the newest output
 }
 
 // AttachedAnswer is the payload of Attached.
@@ -199,6 +206,8 @@ type AttachedAnswer struct {
 	Confirm bool `json:"confirm,omitempty"`
 	// Text confirms AttachRequest.Text.
 	Text bool `json:"text,omitempty"`
+	// TimesOutput says that output in flight does not make a key with View.Quiet stale.
+	TimesOutput bool `json:"times_output,omitempty"`
 }
 
 // InfoAnswer is the payload of Info.

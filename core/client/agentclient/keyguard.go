@@ -1,0 +1,210 @@
+package agentclient
+
+import (
+	"strings"
+	"time"
+
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/protocol/wire/frame"
+	"fleet.example/fleet/core/text/ansi"
+)
+
+// Two invariants protect a user who types on a bad connection:
+//
+//   - A key reaches the program only if the user saw the output before it. The echo of delivered keys, and output that is in
+//     flight on a working connection, count as seen.
+//   - The program receives a prefix of the typed keys, until the user has seen a notice and the current screen, and has paused.
+//     Ctrl-C and the terminal's own reports are never discarded.
+//
+// Only the client discards keys. It holds the undelivered ones while the screen may be outdated, and releaseKeys decides
+// on all of them together. A session host that receives a stale key closes the connection, which starts such a hold.
+
+// Keyboard says that Attachment.Stdin is a user's keyboard.
+type Keyboard struct {
+	// Drain discards the input that waits in the terminal, and reports whether there was any.
+	Drain func() bool
+	// Discarding is called when the client starts to discard keys, and Discarded when it delivers them again.
+	Discarding, Discarded func()
+}
+
+const (
+	// typingPause is how long the user must stop typing, with the notice on a current screen, before keys are delivered again.
+	typingPause = 2 * time.Second
+	// maxEcho is how many bytes of recent input and output are kept to recognize an echo.
+	maxEcho = 1024
+)
+
+// keyGuard is the part of a sendBuffer that only a keyboard needs. sendBuffer.mu guards it.
+type keyGuard struct {
+	keyboard *Keyboard // nil for other input; never changes
+
+	shown  int64       // the offset after the output on the screen
+	output []byte      // the output just before `shown`
+	acked  []byte      // the input just before sendBuffer.base
+	views  []inputView // for the unacknowledged keys
+
+	held       bool
+	heldFrom   int64 // the offset of the first undelivered key
+	discarding bool
+	pause      *time.Timer // ends the discarding
+}
+
+// inputView says that the output below `shown` was on the screen when the input up to `end` was typed.
+type inputView struct{ end, shown int64 }
+
+// holdKeys starts a connection. If the user may have missed output, no key is sent until that output is shown.
+func (f *follower) holdKeys(attached frame.AttachedAnswer) {
+	if f.Keyboard == nil {
+		return
+	}
+	if attached.State == wire.SessionExited { // it reads no keys, and may not know which ones it received
+		f.holding = false
+		return
+	}
+	f.holding = f.joins || f.reconnected
+	if f.holding {
+		f.input.hold(attached.Stdin)
+		f.typedEarly = f.typedEarly || (!f.begun && attached.End > 0 && f.Keyboard.Drain())
+	}
+	f.noteShown(f.at, nil)
+}
+
+// noteShown is called just before the output that ends at an offset is shown. `data` is nil if that output is skipped.
+func (f *follower) noteShown(end int64, data []byte) {
+	if f.Keyboard == nil {
+		return
+	}
+	f.input.noteShown(end, data)
+	if f.holding && end >= f.replayEnd {
+		f.input.releaseKeys(f.typedEarly, false)
+		f.holding = false
+		f.typedEarly = false
+	}
+}
+
+func (b *sendBuffer) noteShown(end int64, data []byte) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if end-int64(len(data)) != b.shown {
+		b.output = nil
+	}
+	b.output = appendRecent(b.output, data)
+	b.shown = end
+}
+
+// appendRecent appends data, and keeps the last maxEcho bytes.
+func appendRecent(recent, data []byte) []byte {
+	recent = append(recent, data[max(len(data)-maxEcho, 0):]...)
+	return recent[max(len(recent)-maxEcho, 0):]
+}
+
+// admitKeys returns the part of new input that may be queued. The caller holds the mutex.
+func (b *sendBuffer) admitKeys(input []byte) []byte {
+	if b.discarding {
+		kept := ansi.WithoutKeys(input)
+		if len(kept) < len(input) && b.pause != nil {
+			b.restartPause()
+		}
+		input = kept
+	}
+	if len(input) > 0 {
+		b.views = append(b.views, inputView{b.base + int64(len(b.buf)+len(input)), b.shown})
+	}
+	return input
+}
+
+// seenAt returns how much output was shown when the input at an offset was typed, or is shown now if it is still to come.
+func (b *sendBuffer) seenAt(offset int64) int64 {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.seenAtLocked(offset)
+}
+
+func (b *sendBuffer) seenAtLocked(offset int64) int64 {
+	for _, view := range b.views {
+		if view.end > offset {
+			return view.shown
+		}
+	}
+	return b.shown
+}
+
+// hold stops sending keys until releaseKeys. Those from an offset on are undelivered.
+func (b *sendBuffer) hold(from int64) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.held = b.keyboard != nil
+	b.heldFrom = from
+	b.stopPause()
+}
+
+func (b *sendBuffer) stopPause() {
+	if b.pause != nil {
+		b.pause.Stop()
+		b.pause = nil
+	}
+}
+
+// releaseKeys ends a hold, once the screen is current. It sends all held keys or none. `hasGap` says that earlier keys are
+// already discarded, and `isOnTime` that the connection worked throughout.
+func (b *sendBuffer) releaseKeys(hasGap, isOnTime bool) {
+	b.mu.Lock()
+	delivered := int(min(max(b.heldFrom-b.base, 0), int64(len(b.buf))))
+	if hasGap || (!isOnTime && !b.missedOnlyEcho(delivered)) {
+		kept := append(b.buf[:delivered:delivered], ansi.WithoutKeys(b.buf[delivered:])...)
+		b.discarding = b.discarding || hasGap || len(kept) < len(b.buf)
+		b.buf = kept
+	}
+	b.views = []inputView{{b.base + int64(len(b.buf)), b.shown}}
+	b.held = false
+	discarding := b.discarding
+	b.signal()
+	b.mu.Unlock()
+	if discarding {
+		b.keyboard.Discarding() // again after each reconnect, whose messages replace the notice
+		b.awaitPause()
+	}
+}
+
+// echoForm removes the differences between keys and their echo by a terminal driver or readline. A fancier echo, as in fish,
+// counts as new output.
+var echoForm = strings.NewReplacer(" \r", "", "\r", "", "\n", "", "\b \b", "\x7f", "\b\x1b[K", "\x7f")
+
+// missedOnlyEcho reports whether the output since the first held key only repeats the keys before it. The first `delivered`
+// bytes of the buffer are not held. The caller holds the mutex.
+func (b *sendBuffer) missedOnlyEcho(delivered int) bool {
+	start := int64(len(b.output)) - (b.shown - b.seenAtLocked(b.heldFrom))
+	if start < 0 {
+		return false
+	}
+	keys := string(b.acked) + string(b.buf[:delivered])
+	return strings.HasSuffix(echoForm.Replace(keys), echoForm.Replace(string(b.output[start:])))
+}
+
+// awaitPause ends the discarding once the user has paused, unless a new hold begins first.
+func (b *sendBuffer) awaitPause() {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if !b.held && !b.stopped {
+		b.restartPause()
+	}
+}
+
+// restartPause replaces the timer, because the old one may have fired and be waiting for the mutex, which the caller holds.
+func (b *sendBuffer) restartPause() {
+	b.stopPause()
+	var pause *time.Timer
+	pause = time.AfterFunc(typingPause, func() {
+		b.mu.Lock()
+		isCurrent := b.pause == pause
+		if isCurrent {
+			b.discarding = false
+			b.stopPause()
+		}
+		b.mu.Unlock()
+		if isCurrent {
+			b.keyboard.Discarded()
+		}
+	})
+	b.pause = pause
+}
