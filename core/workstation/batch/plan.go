@@ -48,7 +48,7 @@ type Job struct {
 	// RollsBack is set if the order rolls the agent back. fleet must then not learn the machine's signing key from the
 	// result, because the older agent may not sign, and its results would look forged.
 	RollsBack bool
-	// Lists, if not nil, overrides which member lists the orders carry. Only fleet team sync sets it.
+	// Lists, if not nil, overrides which member lists the orders carry. Only orders that exist to deliver lists set it.
 	Lists *teamlist.Update
 	// ExpiryChosen is true if the user chose the expiry time, so that fleet must not shorten it silently.
 	ExpiryChosen bool
