@@ -102,7 +102,8 @@ func commands(b installenv.Build, via reach.Reach) []*command.Command {
 	)
 }
 
-// light marks commands that ask the depot for the team's directory only if they lack a link, or sign something.
+// light marks commands that should start quickly, and so do not sync the team's directory first. They sync it only if a
+// link is missing, or before they sign something.
 func light(commands ...*command.Command) []*command.Command {
 	for _, c := range commands {
 		c.Light = true
@@ -110,23 +111,23 @@ func light(commands ...*command.Command) []*command.Command {
 	return commands
 }
 
-// standalone marks a command that never needs the latest directory of the team.
+// standalone marks a command that never needs to sync the team's directory.
 func standalone(c *command.Command) *command.Command {
 	c.Standalone = true
 	return c
 }
 
-// meetingCommands returns the commands that work on a machine, and can meet it at the depot for that.
+// meetingCommands returns the commands that can also reach a machine over a relayed connection.
 func meetingCommands(via reach.Reach) []*command.Command {
 	return slices.Concat(file.Commands(via), session.Commands(via), []*command.Command{workspace.Command(via)})
 }
 
-// isLinked reports whether a machine of the last login's plane has this name and a link.
+// isLinked reports whether the default plane has a linked machine with this name.
 func isLinked(getenv func(string) string, name string) bool {
 	p, err := localstate.DirsOf(getenv).OpenPlane("")
 	if err != nil {
 		return false
 	}
-	_, found, _ := p.Links().Find(name, true) // only a hint depends on it
+	_, found, _ := p.Links().Find(name, true) // an error only affects a hint
 	return found
 }

@@ -27,10 +27,11 @@ func runFor(ctx context.Context, client reach.Behalf, p sshconfig.Person, args [
 	return app.MainContext(ctx, args, std)
 }
 
-// errDeclined makes the client run the command itself. Nobody sees the text.
+// errDeclined tells the client to run the command itself. Its text is never shown.
 var errDeclined = errors.New("the mux does not run this command")
 
-// runForClient makes each command follow the rule that it declares in its field Mux.
+// runForClient wraps each command so that, inside the mux, it obeys its Mux field: whether the mux may run it, and at
+// which point the mux takes over from the client.
 func runForClient(client reach.Behalf, commands []*command.Command) {
 	for _, cmd := range commands {
 		runForClient(client, cmd.Sub)

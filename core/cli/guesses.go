@@ -2,8 +2,8 @@ package cli
 
 import "fleet.example/fleet/core/fault/remedy"
 
-// guesses has the real command lines for commands that people expect. They are hints and not aliases, so that the names stay free for
-// programs on PATH.
+// guesses maps commands that users expect, such as "reboot", to the real command lines. They are hints rather than
+// aliases, so that the names stay available for fleet-NAME programs on PATH.
 var guesses = map[string]remedy.Step{
 	"reboot":           remedy.Fix("to reboot a machine and wait for it", "run", "MACHINE", "--reboot", "--", "true").WithPlaceholder(),
 	"ping":             remedy.Look("to see when each machine last checked in", "ls"),

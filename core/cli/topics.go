@@ -116,7 +116,8 @@ queued at the plane. All other commands stop.`},
 
 func selectorFlags() [][2]string { return fanout.SelectFlags()[1:].Index() }
 
-// environmentTopic takes the keys and the variables from the code that reads them.
+// environmentTopic returns the topic fleet help environment. It builds the lists of settings and variables from the
+// code that reads them, so that they cannot go out of date.
 func environmentTopic(app *command.App) command.Topic {
 	variables := func() [][2]string { return app.Variables(otherVariables) }
 	return command.Topic{Name: "environment", Summary: "configuration, variables and files", Index: variables, Text: `
@@ -129,7 +130,7 @@ $XDG_RUNTIME_DIR/fleet, /run/user/UID/fleet or /tmp/fleet-UID. $XDG_CACHE_HOME/f
 your SSH configuration and can be deleted.`}
 }
 
-// otherVariables has the variables that are more than the value of a flag.
+// otherVariables documents the environment variables that do not simply set a flag.
 var otherVariables = [][2]string{
 	{"FLEET_ARTIFACT_DIR", "the first directory to search for artifacts"},
 	{factory.InviteVariable, "a job's invitation, as a path or as the file's contents"},

@@ -2,7 +2,7 @@ package cli
 
 import "fleet.example/fleet/core/command"
 
-// usualFlags has the flags that -h explains, for the everyday commands that have many flags.
+// usualFlags lists the flags that the short help (-h) shows, for common commands that have many flags.
 var usualFlags = map[string][]command.UsualFlag{
 	"run": {
 		{Name: "l", Text: "select machines by label, such as env=prod"},

@@ -56,7 +56,8 @@ var neighbors = map[string]string{
 	"update":    "Without SSH, use --or-order. Commands such as fleet shell have --via-depot.",
 }
 
-// nameNeighbors begins the help of each command with its line from neighbors. The prefix has the names of the parent commands.
+// nameNeighbors prepends each command's line from neighbors to its help text. "prefix" holds the names of the parent
+// commands.
 func nameNeighbors(prefix string, commands []*command.Command) {
 	for _, c := range commands {
 		name := prefix + c.Name

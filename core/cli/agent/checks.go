@@ -75,7 +75,8 @@ func printChecks(one *fanout.One, doc wire.HealthChecks) {
 	}
 }
 
-// orByOrder adds to an error the way that needs no connection to the machine.
+// orByOrder adds a hint to a connection error: the user can get the same output with an order, which needs no
+// connection.
 func orByOrder(err error, machine string) error {
 	f := fault.Of(err)
 	if err == nil {

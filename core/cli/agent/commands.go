@@ -22,7 +22,7 @@ func Commands(b installenv.Build, via reach.Reach) []*command.Command {
 	)
 }
 
-// meetingCommands work over a meeting too.
+// meetingCommands returns the commands that also work over a relayed connection.
 func meetingCommands(via reach.Reach) []*command.Command {
 	return []*command.Command{checksCommand(via), drainCommand(via), undrainCommand(via)}
 }

@@ -50,7 +50,8 @@ func (r restart) OverSSH(ctx context.Context, one *fanout.One) (fanout.Outcome, 
 	return changeStateOf(ctx, one, r.via, restartAgent)
 }
 
-// AsOrder returns a repair, because an order that hangs is a usual reason for a restart.
+// AsOrder returns the restart as a repair, which runs alongside other orders. Users often restart an agent because an
+// order hangs, and an ordinary order would wait behind that one.
 func (restart) AsOrder(agent wire.MachineAgent) (agentmaint.Order, error) {
 	order := agentmaint.AgentdOrder("restart")
 	order.InTurn = false
@@ -60,7 +61,7 @@ func (restart) AsOrder(agent wire.MachineAgent) (agentmaint.Order, error) {
 
 func restartAgent(ctx context.Context, agent *reach.Agent) (*wire.AgentStatus, error) {
 	before, err := agent.Restart(ctx)
-	if f := fault.Of(err); reach.Unreachable(err) && f.Code != "stopped" { // the agent does not answer, and no person has stopped it
+	if f := fault.Of(err); reach.Unreachable(err) && f.Code != "stopped" { // the agent is not responding, and no user stopped it
 		return agent.Target.Control(ctx, "restart")
 	}
 	if err != nil {

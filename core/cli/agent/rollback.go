@@ -60,7 +60,8 @@ func rollBack(ctx context.Context, in *install.Env, link localstate.Link) (*wire
 	return in.Rollback(ctx, link)
 }
 
-// AsOrder replaces a rollback that still waits, because the second one would undo the first.
+// AsOrder returns the rollback as an order. It replaces any rollback that is still waiting, because running both would
+// undo the first.
 func (rollback) AsOrder(agent wire.MachineAgent) (agentmaint.Order, error) {
 	order := agentmaint.AgentdOrder("rollback")
 	order.Replaces = "fleet-rollback"

@@ -36,10 +36,10 @@ func reportsPlugins(agent wire.MachineAgent) bool {
 	return slices.Contains(agent.Answers, wire.FeaturePlugins)
 }
 
-// complete adds the command and the artifact to an order. The artifact travels through the depot.
+// complete adds the update command and the artifact to an order. The artifact travels through the depot.
 //
-// This computer has verified the artifact, as for an update over SSH, so the order names the keys that it trusts. The
-// plane can deliver the order after a later update, so the machine refuses a downgrade that nobody has asked for.
+// This workstation has verified the artifact, so the order tells the machine which keys to trust for it. The order also
+// forbids a downgrade unless the user asked for one, because the plane could deliver it after a newer update.
 func (p *updatePlan) complete(order *agentmaint.Order, agent wire.MachineAgent, step versionStep) error {
 	art, err := step.to.Signed()
 	if err != nil {
@@ -75,7 +75,8 @@ func (p *updatePlan) complete(order *agentmaint.Order, agent wire.MachineAgent, 
 	return nil
 }
 
-// knownPlugins returns the argument of agentmaint.RequireKnownPlugins.
+// knownPlugins lists the plugins that the update accounts for, because the artifact includes them or the user is
+// removing them. It is the argument for agentmaint.RequireKnownPlugins.
 func (p *updatePlan) knownPlugins(agent wire.MachineAgent, art *artifact.Artifact) string {
 	names := slices.DeleteFunc(slices.Clone(p.opts.losses.Remove), func(name string) bool { return name == "service-"+agent.ServiceManager })
 	for _, plugin := range art.Plugins {

@@ -17,7 +17,7 @@ import (
 	"fleet.example/fleet/core/workstation/lookup"
 )
 
-// versionStep says from which version to which an update takes a machine.
+// versionStep holds a machine's agent version before and after an update.
 type versionStep struct {
 	from artifact.Contents // as the machine reported it to the plane
 	to   addplugins.Recipe
@@ -38,7 +38,8 @@ type updatePlan struct {
 	saved     map[string]string // the archives that were saved for orders, by content hash
 }
 
-// Plan does not connect to a machine.
+// Plan loads the available artifacts, and stores what the plane knows about each agent. It does not connect to any
+// machine.
 func (p *updatePlan) Plan(_ context.Context, agents map[string]wire.MachineAgent) (err error) {
 	if p.artifacts, err = p.env.Artifacts(); err != nil {
 		return err
@@ -111,11 +112,11 @@ func (p *updatePlan) Preview(m lookup.Machine) (string, []wire.FieldChange) {
 	return p.words(m), step.changes()
 }
 
-// namedDowngrades is the most machines that the warning about a downgrade names.
+// namedDowngrades limits how many machines the downgrade warning names.
 const namedDowngrades = 5
 
-// Confirm warns if the update takes machines to an older version, and asks a person at a terminal whether
-// to go on. A script cannot be asked, and gets only the warning.
+// Confirm warns if the update would downgrade machines. At a terminal it asks whether to continue; a script only gets
+// the warning.
 func (p *updatePlan) Confirm(ctx context.Context, machines []lookup.Machine) error {
 	c := p.env.Call
 	var older []string

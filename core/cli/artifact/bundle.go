@@ -51,7 +51,7 @@ With --image, this command is the same as fleet image build.`,
 	}
 }
 
-// flags returns those that fleet image build has too.
+// flags returns the flags that fleet artifact bundle shares with fleet image build.
 func (opts *bundleOptions) flags() command.Flags {
 	return command.JSONFlags(false).With(
 		command.String(&opts.goos, "os", "linux", "`GOOS` of the machine: linux or darwin"),
@@ -139,7 +139,7 @@ func (opts *bundleOptions) run(ctx context.Context, e *installenv.Env, c *factor
 	})
 }
 
-// addArtifact adds the agent with this computer's plugins, and the keys that verify it.
+// addArtifact adds the agent with this workstation's plugins, and the keys that verify it.
 func (opts *bundleOptions) addArtifact(e *installenv.Env, b *artifact.Bundle) error {
 	e.SignKey = opts.signKey
 	artifacts, err := e.Artifacts()
@@ -157,7 +157,7 @@ func (opts *bundleOptions) addArtifact(e *installenv.Env, b *artifact.Bundle) er
 	return nil
 }
 
-// bundleSigners returns the keys in --signers, or else the key with which the person logged in.
+// bundleSigners returns the keys in --signers, or else the key with which the user logged in.
 func bundleSigners(c *command.Call, file string, p *localstate.Plane) ([]wire.Signer, error) {
 	if file != "" {
 		return keyring.ReadSigners(c, file)

@@ -57,8 +57,8 @@ func addImage(ctx context.Context, c *factory.Call, p *localstate.Plane, name st
 	return team.AddImage(ctx, factory.TeamSession(c, p, ""), name, key)
 }
 
-// joinTokenFile makes a join token for an image, and returns it as a file has it. The image also gets one at a plane
-// without a gate token, because the plane can get a gate token later.
+// joinTokenFile registers a new join token for an image, and returns it in the format of a gate token file. It does so
+// even if the plane has no gate token, so that the image keeps working if one is added later.
 func joinTokenFile(ctx context.Context, client *planeclient.Client, name string, key join.ImageKey) ([]byte, error) {
 	public, err := key.Public()
 	if err != nil {
@@ -69,8 +69,10 @@ func joinTokenFile(ctx context.Context, client *planeclient.Client, name string,
 	return []byte(wire.JoinGate(token.Reveal()).Line()), err
 }
 
-// gateFile returns the gate token as a file has it. The plane hands it out only with an admission, so that the audit log
-// names the person, and --require-touch applies. Nobody has the credential of this admission.
+// gateFile fetches the gate token, and returns it in its file format.
+//
+// The plane reveals the token only when admitting a machine, so that the audit log names the user and --require-touch
+// applies. gateFile therefore admits a dummy machine with a credential that nobody has, and deletes it again.
 func gateFile(ctx context.Context, plane keyring.Admitter) ([]byte, error) {
 	unknown := secret.New("").Digest().Hex()
 	answer, err := plane.Admit(ctx, wire.AdmitRequest{InstallationDigest: unknown, CredentialDigest: unknown, Name: "gate-token-for-image", ExpiresS: 1})

@@ -9,7 +9,8 @@ import (
 	"fleet.example/fleet/core/fault"
 )
 
-// ImageCommand returns fleet image. Its commands are also fleet artifact bundle --image, images and retire.
+// ImageCommand returns fleet image. Its subcommands also exist as fleet artifact bundle --image, fleet artifact images
+// and fleet artifact retire.
 func ImageCommand(b installenv.Build) *command.Command {
 	list := imagesCommand()
 	list.Name = "ls"

@@ -37,7 +37,7 @@ func runRetire(ctx context.Context, c *factory.Call) error {
 	if err != nil && fault.Of(err).Code != wire.CodeNotFound {
 		return err
 	}
-	// The plane can have the token of an image that nobody has recorded for the team.
+	// Continue even if the team does not know the image, because the plane may still have its join token.
 	ended, planeErr := endJoinTokens(ctx, c, name)
 	if err != nil && ended == 0 {
 		return err
@@ -55,7 +55,7 @@ func runRetire(ctx context.Context, c *factory.Call) error {
 	return showImages(ctx, c, p)
 }
 
-// endJoinTokens ends the join tokens of all images with a name, and returns how many it has ended.
+// endJoinTokens revokes the join tokens of all images with this name, and returns how many it revoked.
 func endJoinTokens(ctx context.Context, c *factory.Call, name string) (ended int, err error) {
 	_, client, err := c.Factory.Connect()
 	if err != nil {

@@ -87,7 +87,7 @@ const machinePrefix = "machine:"
 // auditNames holds the present names of machines, by ID. A deleted machine has none.
 type auditNames map[string]string
 
-// learn asks the plane for the machines of the entries. If that fails, the table shows their IDs.
+// learn looks up the names of the machines that the entries mention. If that fails, the table shows their IDs.
 func (n auditNames) learn(ctx context.Context, client *planeclient.Client, entries []wire.AuditEntry) {
 	var ids []string
 	for _, e := range entries {
@@ -105,7 +105,8 @@ func (n auditNames) learn(ctx context.Context, client *planeclient.Client, entri
 	}
 }
 
-// auditGrid formats audit entries as a table. A machine keeps its ID if it has no name, or shares it with another one.
+// auditGrid formats audit entries as a table. It shows a machine's ID instead of its name if the name is missing or not
+// unique.
 func auditGrid(entries []wire.AuditEntry, names auditNames) *termtable.Grid {
 	bearers := map[string]int{}
 	for _, name := range names {

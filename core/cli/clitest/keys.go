@@ -12,8 +12,7 @@ import (
 // LoginKey is a public key whose private key no test has.
 const LoginKey = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIKNkeriseWCSOXTGgKmkA9utUvx1vF6MQvo7g+3D0YDs"
 
-// KeyPair returns a new SSH key, in the formats of its two files.
-// KeyPair returns a new SSH key as files.
+// KeyPair returns a new SSH key as the contents of its private and public key files.
 func KeyPair(t *testing.T) (private, public []byte) {
 	t.Helper()
 	pub, key, err := ed25519.GenerateKey(rand.Reader)

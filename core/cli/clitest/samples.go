@@ -24,7 +24,7 @@ func At(s string) *wire.Time {
 	return &wire.Time{Time: v}
 }
 
-// Machines returns a ready machine, a blocked one, and one that has never checked.
+// Machines returns a ready machine, a blocked one, and one that has never checked in.
 func Machines() []wire.Machine {
 	return []wire.Machine{
 		{ID: IDWeb, Name: "web-1", Owner: "dana", Labels: map[string]string{"env": "prod", "tier": "front"}, Presence: wire.Present,

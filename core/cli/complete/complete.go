@@ -16,7 +16,7 @@ import (
 	"fleet.example/fleet/core/remote/reach"
 )
 
-// This file provides shell completion for values that are stored at the plane or on this computer. The
+// This file provides shell completion for values that are stored at the plane or on this workstation. The
 // placeholder in the help text, such as MACHINE, determines where to look. A failed lookup silently returns no
 // candidates, because an error message would disrupt the line being typed.
 

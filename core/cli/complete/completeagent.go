@@ -16,7 +16,7 @@ import (
 )
 
 // This file provides shell completion for values that only a machine knows. It uses only SSH connections that
-// are already open. Opening a new one could wait for the person to touch a security key, run a ProxyCommand
+// are already open. Opening a new one could wait for the user to touch a security key, run a ProxyCommand
 // that opens a browser, or start an automatic update. Pressing Tab must never do that.
 
 func completeSessions(ctx context.Context, c *factory.Call) (found []command.Candidate) {

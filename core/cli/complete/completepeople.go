@@ -13,12 +13,13 @@ import (
 	"fleet.example/fleet/core/workstation/localstate"
 )
 
-// namesPerson reports whether the argument NAME of a command is a person who exists.
+// namesPerson reports whether a command's NAME argument refers to an existing user.
 func namesPerson(command string) bool {
 	return strings.HasPrefix(command, "person ") || command == "team rm" || command == "team add"
 }
 
-// atPlane calls ask() with a client that has little time. It does nothing without a login.
+// atPlane calls "ask" with a plane client and the short timeout for completion. It does nothing if the user is not
+// logged in.
 func atPlane(ctx context.Context, c *factory.Call, ask func(context.Context, *localstate.Plane, *planeclient.Client)) {
 	p, client, err := c.Factory.Connect()
 	if err != nil {
@@ -29,7 +30,7 @@ func atPlane(ctx context.Context, c *factory.Call, ask func(context.Context, *lo
 	ask(ctx, p, client)
 }
 
-// completeOrders returns the IDs of the recent batches. Those of colleagues begin with the submitter.
+// completeOrders returns the IDs of recent batches. A colleague's batch is returned as USER:ID.
 func completeOrders(ctx context.Context, c *factory.Call) (found []command.Candidate) {
 	atPlane(ctx, c, func(ctx context.Context, p *localstate.Plane, client *planeclient.Client) {
 		batches, _ := client.Batches(ctx, "")
@@ -44,7 +45,7 @@ func completeOrders(ctx context.Context, c *factory.Call) (found []command.Candi
 	return found
 }
 
-// keyHolders returns the names of the people at the plane and in the team, by the fingerprints of their keys.
+// keyHolders returns the names of the users at the plane and in the team, by the fingerprints of their keys.
 func keyHolders(ctx context.Context, p *localstate.Plane, client *planeclient.Client) map[string]string {
 	holders := map[string]string{}
 	list, _ := client.Persons(ctx)
@@ -72,7 +73,7 @@ func completePeople(ctx context.Context, c *factory.Call) (found []command.Candi
 	return found
 }
 
-// completeKeys returns the keys of the person that the first argument names. For fleet signers, it returns the signers
+// completeKeys returns the keys of the user that the first argument names. For fleet signers, it returns the signers
 // of the named machines, or else everybody's keys.
 func completeKeys(ctx context.Context, c *factory.Call, name string) (found []command.Candidate) {
 	atPlane(ctx, c, func(ctx context.Context, p *localstate.Plane, client *planeclient.Client) {

@@ -10,8 +10,8 @@ import (
 	"fleet.example/fleet/core/workstation/localstate"
 )
 
-// UseInvited makes the login key a signer of an invitation's depot, tests the depot and chooses it. It returns false if the
-// plane's team has another depot, which stays the choice.
+// UseInvited sets up the depot that an invitation names: it registers the login key there, tests the depot and selects
+// it. If the team already uses a different depot, it keeps that one and returns false.
 func UseInvited(ctx context.Context, c *factory.Call, plane *localstate.Plane, invited *invitation.Servers) (chosen bool, err error) {
 	place := depot.Location{URL: invited.Depot, Pin: invited.DepotPin}
 	d, err := c.Factory.DepotAt(place)

@@ -19,7 +19,7 @@ import (
 type depotDoc struct {
 	Schema string `json:"schema"`
 	depot.Location
-	Reader string `json:"reader"` // this computer's public age key
+	Reader string `json:"reader"` // this workstation's public age key
 	// Uploads is set only by fleet depot use, for a bucket.
 	Uploads s3.Uploads `json:"uploads,omitempty"`
 	// Usage and Files are set only by fleet depot show, for a built-in depot that answers.
@@ -27,7 +27,7 @@ type depotDoc struct {
 	Files []keptFiles  `json:"files,omitempty"`
 }
 
-// keptFiles describes an upload from this computer that the depot still has.
+// keptFiles describes an upload from this workstation that the depot still has.
 type keptFiles struct {
 	Batch     string    `json:"batch"`
 	SizeBytes int64     `json:"size_bytes"`

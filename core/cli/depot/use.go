@@ -73,7 +73,7 @@ func (opts *useOptions) place(getenv func(string) string) (place depot.Location,
 	return place, nil
 }
 
-// bucket returns the place for BUCKET[/PREFIX].
+// bucket returns the depot location for BUCKET[/PREFIX].
 func (opts *useOptions) bucket(name string, getenv func(string) string) (place depot.Location, err error) {
 	place.Bucket, place.Prefix, _ = strings.Cut(strings.TrimSuffix(name, "/"), "/")
 	place.Region = cmp.Or(opts.region, s3.Region(getenv))
@@ -129,7 +129,7 @@ func (opts *useOptions) run(ctx context.Context, e *installenv.Env, c *factory.C
 	return printDepot(c, depotDoc{Location: place, Uploads: d.Uploads()})
 }
 
-// choose stores the choice for this computer, and for the plane's team if it has one.
+// choose stores the choice for this workstation, and for the plane's team if it has one.
 func choose(c *factory.Call, plane *localstate.Plane, place depot.Location) error {
 	if err := c.Factory.Dirs.KeepDepot(place); err != nil {
 		return err
@@ -150,12 +150,13 @@ func useForMeetings(ctx context.Context, c *factory.Call, place depot.Location, 
 	return printDepot(c, depotDoc{Location: place})
 }
 
-// testDepot does what a submission, a machine and a reader do.
+// testDepot checks a depot end to end: it reserves storage as a submission does, uploads an object as a machine does,
+// and reads it back.
 func testDepot(ctx context.Context, c *factory.Call, d *localstate.Depot, key batch.Key) error {
 	if err := d.LearnUploads(ctx, c.Factory.Dirs, true); err != nil {
 		return err
 	}
-	// The depot accepts a clock that is an hour behind its own.
+	// Ask for two hours, so that the reservation is still in the future if this clock is an hour behind the depot's.
 	room, err := batch.Reserve(ctx, batchcmd.Printer(c.Call), d, key, depot.Need{Until: time.Now().Add(2 * time.Hour), LimitBytes: depot.MaxObject})
 	if err != nil {
 		return err

@@ -152,7 +152,8 @@ type copier struct {
 	call     *factory.Call
 	selected lookup.Machine          // the machine for which selectedMachine stands
 	agents   map[string]*reach.Agent // by copyPlace.machine
-	// returnsProblem makes the problem of a single file an error instead of a note, so that many machines share one message.
+	// returnsProblem makes a single file's failure an error instead of a printed message, so that the summary can group
+	// the machines that failed in the same way.
 	returnsProblem bool
 }
 
@@ -294,7 +295,7 @@ func (cp *copier) copyOne(ctx context.Context, src, dst copyEnd, summary *wire.C
 	cp.marks.apply(ctx, t)
 	result, err := t.run(ctx)
 	if err == nil && result.Directories == 0 && t.dst.placement == wire.TreeNamed {
-		t.mark.remove() // a later directory at DST is not from this copy
+		t.mark.remove() // only a file was copied, so a directory that appears at DST later is not ours to resume
 	} else if err == nil && t.failed > 0 && result.Files > 0 {
 		t.mark.write(t.dst.placement + endSuffix) // t.begin has reported a mark that cannot be written
 	}
@@ -329,7 +330,7 @@ func explainPattern(err error, src, dst copyEnd) error {
 	return f.WithHint("fleet cp does not expand patterns on a machine, but rsync does:\n%s", command.Quote("rsync", "-a", "-e", "fleet rsh", src.word, dst.word))
 }
 
-// conclude returns the results of copyAll for a finished summary.
+// conclude turns a finished summary into copyAll's results, with an error if anything was not copied.
 func (cp *copier) conclude(summary *wire.Copy) (*wire.Copy, error) {
 	copied := summary.Files + summary.Directories + summary.Symlinks
 	switch {

@@ -13,7 +13,7 @@ import (
 
 // copyPlace is a SRC or DST argument of fleet cp.
 type copyPlace struct {
-	word    string // the argument as the person typed it
+	word    string // the argument as the user typed it
 	machine string // "" for a local path
 	path    string
 }

@@ -10,17 +10,21 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// A copy gives its files the times of their sources, so they are older than its mark. A destination in which everything is
-// newer has been replaced. Inode numbers would not show that, because file systems reuse them at once.
+// Before resuming an unfinished copy, fleet checks that nobody has deleted and recreated the destination. Copied files
+// keep their sources' modification times, so they are older than the copy's mark (see cpresume.go). If everything in
+// the destination is newer than the mark, it was replaced. Inode numbers cannot show this, because file systems reuse
+// them immediately.
 
-// maxListed limits how many directories a search reads.
+// maxListed limits how many directories isReplaced reads.
 const maxListed = 32
 
 var errRemains = errors.New("the destination contains a partial copy")
 
-// isReplaced reports whether the destination has lost all that a copy wrote there at the given time. It judges by the
+// isReplaced reports whether nothing is left in the destination from a copy made at copiedAt. It looks only at the
 // first maxListed directories, and returns false if it cannot read one.
-// A copy that has not reached its end may have left only empty directories.
+//
+// If the destination contains no files, it counts as replaced only if the copy had finished ("reachedEnd"), because an
+// interrupted copy may have created nothing but directories.
 func (e copyEnd) isReplaced(ctx context.Context, copiedAt time.Time, reachedEnd bool) bool {
 	if modified, err := e.modifiedAt(ctx); err != nil || !modified.After(copiedAt) {
 		return false

@@ -15,19 +15,22 @@ import (
 	"fleet.example/fleet/core/system/durable"
 )
 
-// cp -r site box:www creates www, so by the rule of cp(1) the same command would then write to www/site. A copy therefore leaves
-// a mark on this computer before its first write, and removes it when the whole command has succeeded. A command that finds the
-// mark writes to the same place. The destination cannot keep the mark, because it does not know how the command has ended.
+// Rerunning an interrupted copy must continue it. But after "cp -r site box:www" has created www, the rules of cp(1)
+// would make a second run write to www/site.
+//
+// So a copy saves a mark on this workstation before its first write, and removes it once the whole command succeeds. A
+// run that finds the mark writes to the same place as before. The mark cannot live at the destination, which does not
+// know whether the command succeeded.
 
 const (
 	marksDir = "unfinished-copies" // in the state directory
 	markLife = 30 * 24 * time.Hour
-	// endSuffix follows the placement in the mark of a copy that has reached its end, but has left files out.
+	// endSuffix is appended to a mark's content if the copy ran to the end but some files failed.
 	endSuffix = " ended"
 )
 
-// copyMark is the path of the file that marks one source and one destination. The file has the copy's placement. A copy that
-// needs no mark, or cannot have one, has "".
+// copyMark is the path of the mark for one source and destination, or "" if the copy has none. The file records whether
+// the copy goes into DST or becomes DST (see copyEnd.placement).
 type copyMark string
 
 func (m copyMark) write(placement string) error {
@@ -43,7 +46,7 @@ func (m copyMark) write(placement string) error {
 	return os.WriteFile(string(m), []byte(placement), 0o600)
 }
 
-// read returns "" unless the copy is unfinished.
+// read returns the mark's content, or "" if there is no unfinished copy.
 func (m copyMark) read() string {
 	placement, _ := durable.ReadPrivate(string(m), 64)
 	return string(placement)
@@ -57,10 +60,10 @@ type copyMarks struct {
 	all []copyMark
 }
 
-// open deletes outdated marks.
+// open sets the directory for marks, and deletes expired ones.
 func (m *copyMarks) open(f *factory.Factory) {
 	state, err := f.Dirs.State()
-	if err != nil { // a container can copy without a home
+	if err != nil { // a container without a home directory can still copy, just without marks
 		return
 	}
 	m.dir = filepath.Join(state, marksDir)
@@ -106,10 +109,10 @@ func (m *copyMarks) finish(result error) error {
 	return result
 }
 
-// remove ignores a failure, which only makes the next command write to the same place.
+// remove deletes the mark. It ignores errors, because a leftover mark only makes the next run write to the same place.
 func (m copyMark) remove() { os.Remove(string(m)) }
 
-// location identifies a source or a destination, however it was typed.
+// location returns a canonical name for a source or destination, so that different spellings of a path share a mark.
 func (e copyEnd) location() string {
 	if !e.isLocal() {
 		return e.agent.One.ID + ":" + filepath.Clean(strings.TrimPrefix(e.resolved, "~/"))

@@ -99,7 +99,8 @@ type listing struct {
 	printedSome    bool
 }
 
-// add holds an entry back for sorting. It prints at once with --jsonl, and when the entries are too many to sort.
+// add buffers a directory entry for sorting. It prints immediately with --jsonl, or once there are too many entries to
+// sort.
 func (l *listing) add(entry wire.FileInfo) error {
 	if l.call.JSONLines {
 		entry.Schema = wire.SchemaFile

@@ -36,7 +36,7 @@ func index(table string) (all [][2]string) {
 	return all
 }
 
-// unknown returns the error for a name that a topic's table lacks.
+// unknown returns the error for a name that is not in a topic's table.
 func unknown(topic, table, name string) error {
 	var names []string
 	for _, row := range rows(table) {

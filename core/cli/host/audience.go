@@ -35,8 +35,8 @@ old encryption key and the signing key, so you do not need access to the machine
 	})
 }
 
-// runAudience runs `fleet host audience`. It records an order address that a person has looked up on the
-// machine itself.
+// runAudience runs `fleet host audience`. It stores the encryption key and audience that the user read on the machine
+// itself.
 func runAudience(ctx context.Context, e *installenv.Env, c *factory.Call) error {
 	if err := lookup.CheckWord(c.Arg(0)); err != nil {
 		return err
@@ -63,7 +63,7 @@ func runAudience(ctx context.Context, e *installenv.Env, c *factory.Call) error 
 		return err
 	}
 	name := m.Name
-	if p.Team().Mode().HasChain() && c.Arg(0) != m.Name { // a team signs no name that only the plane has given
+	if p.Team().Mode().HasChain() && c.Arg(0) != m.Name { // the user typed an ID, so do not sign the plane's name for the team
 		known, err := p.Machines().Address(m.ID)
 		if err != nil {
 			return err
@@ -77,8 +77,8 @@ func runAudience(ctx context.Context, e *installenv.Env, c *factory.Call) error 
 	return err
 }
 
-// renewedAddress verifies a machine's announcement of a new key with the address and the signing key that this computer
-// has for it.
+// renewedAddress verifies a machine's announcement of a new encryption key, using the old order.Address and the signing
+// key that this workstation has for the machine.
 func renewedAddress(p *localstate.Plane, m wire.Machine, announcement string) (order.Address, error) {
 	known, err := p.Machines().Address(m.ID)
 	if err != nil {

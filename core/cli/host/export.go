@@ -13,7 +13,7 @@ func exportCommand() *command.Command {
 }
 
 // runExport prints the links. It omits each link's last connection result, which is meaningless on another
-// computer.
+// workstation.
 func runExport(_ context.Context, c *factory.Call) error {
 	plane, links, err := loadLinks(c)
 	if err != nil {

@@ -68,8 +68,8 @@ func runImport(ctx context.Context, c *factory.Call, opts importOptions) error {
 	return nil
 }
 
-// newLinks returns the given links that can be saved without replacing another one. An old document can point to a
-// directory that holds a newer machine, and newLinks names such links.
+// newLinks returns the imported links that would not replace an existing one. An old export may point to a directory
+// that now holds a different machine; newLinks skips such links with a message.
 func newLinks(c *command.Call, existing, given []localstate.Link) (added []localstate.Link, existed int) {
 	linked := map[string]bool{}
 	holders := map[[3]string]string{}

@@ -118,7 +118,8 @@ func (opts *admitOptions) check(names []string) error {
 	return opts.checkFiles(names)
 }
 
-// withoutAdmitted applies --skip-existing. With --replace, a machine has each name from the start, so the file must exist too.
+// withoutAdmitted implements --skip-existing: it drops the names that already belong to a machine. With --replace,
+// every name already belongs to the old machine, so it skips a name only if its admission file exists too.
 func (opts *admitOptions) withoutAdmitted(ctx context.Context, plane keyring.Admitter, names []string) (left []string, _ error) {
 	var skipped []string
 	for _, name := range names {
@@ -266,7 +267,8 @@ func (opts *admitOptions) admit(ctx context.Context, plane keyring.Admitter, n n
 	file := join.Admission{Name: n.name, ExpiresAt: time.Now().Add(opts.expires), Plane: wire.CredentialPlane{URL: p.URL(), RootsPEM: p.RootsPEM()},
 		Credential: secret.New("fm_"), Signer: signer, Secret: opener.Secret, Recipient: recipient}
 	joinToken := secret.New(wire.JoinTokenPrefix)
-	// The installation digest is a placeholder. The machine creates its installation ID, and names it when it joins.
+	// The installation digest is a placeholder, because the machine creates its installation ID later and sends it when
+	// it joins.
 	request := wire.AdmitRequest{InstallationDigest: secret.New("").Digest().Hex(), CredentialDigest: file.Credential.Digest().Hex(),
 		Name: n.name, Labels: n.labels, ExpiresS: opts.expires.Seconds(), JoinTokenDigest: joinToken.Digest().Hex()}
 	answer, err := plane.Admit(ctx, request)
@@ -299,7 +301,8 @@ func (opts *admitOptions) admit(ctx context.Context, plane keyring.Admitter, n n
 	return admissionDoc{file.Machine, n.name, opts.file(n.name), wire.Time{Time: file.ExpiresAt}, n.old, wire.RefTo(file.Machine, n.name)}, nil
 }
 
-// store writes the file last, so that no machine can join before this computer is able to open its address.
+// store saves the admission's secrets and labels, and then writes the admission file. The file comes last, so that no
+// machine can join before this workstation is able to decrypt the key that it sends.
 func (opts *admitOptions) store(p *localstate.Plane, file *join.Admission, opener join.Opener, labels map[string]string) error {
 	if err := p.Changes().NoteFirstLabels(file.Machine, labels); err != nil {
 		return err
@@ -307,7 +310,7 @@ func (opts *admitOptions) store(p *localstate.Plane, file *join.Admission, opene
 	if err := p.Admissions().Keep(file.Machine, localstate.Admission(opener)); err != nil {
 		return err
 	}
-	// The stored name keeps the plane from exchanging the names of machines (R37).
+	// Store the name locally, so that the plane cannot swap two machines' names unnoticed (R37).
 	if err := p.Machines().KeepAddress(file.Machine, localstate.Address{Name: file.Name}); err != nil {
 		return err
 	}
@@ -324,7 +327,8 @@ func (opts *admitOptions) store(p *localstate.Plane, file *join.Admission, opene
 	return nil
 }
 
-// addOneTimeKeys lets every member of a team give orders to the machine, also without this computer (R7).
+// addOneTimeKeys adds one-time keys to an admission and shares their public halves with the team. Any member can then
+// send the machine orders without needing this workstation (R7).
 func addOneTimeKeys(p *localstate.Plane, file *join.Admission) (err error) {
 	if !p.Admissions().AreShared() {
 		return nil
@@ -340,7 +344,7 @@ func addOneTimeKeys(p *localstate.Plane, file *join.Admission) (err error) {
 	return p.Admissions().NoteOneTimeKeys(file.Machine, public)
 }
 
-// loginPublicKey returns the key with which the person logged in, in the format of authorized_keys.
+// loginPublicKey returns the key with which the user logged in, in the format of authorized_keys.
 func loginPublicKey(p *localstate.Plane) (string, error) {
 	key := p.Login().PublicKey()
 	if key == "" {
@@ -349,8 +353,8 @@ func loginPublicKey(p *localstate.Plane) (string, error) {
 	return key, nil
 }
 
-// refuseKnown returns an error unless the ID that the plane gave a new machine is new to this computer. Otherwise the
-// plane could send the orders of a known machine to the new one (R37).
+// refuseKnown returns an error if the plane gave a new machine an ID that is malformed, or that this workstation
+// already knows. Accepting it would let the plane redirect an existing machine's orders to the new one (R37).
 func refuseKnown(p *localstate.Plane, machine string) error {
 	address, err := p.Machines().Address(machine)
 	if err != nil {

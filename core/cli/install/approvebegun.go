@@ -11,10 +11,14 @@ import (
 	"fleet.example/fleet/core/workstation/localstate"
 )
 
-// This file continues the interrupted approval of a copy. Its record may be the only one of the machine's keys (R7).
+// This file resumes an interrupted approval of a machine that booted from an image. The local record of that approval
+// may hold the only copy of the machine's keys (R7).
 
-// markBegun gives the copies their records. It ends only a hold that the copy's own entry can have caused, which has the
-// record's name or none yet.
+// markBegun attaches the records of interrupted approvals to the waiting machines.
+//
+// The interrupted run may already have recorded a machine's serial number for the team, so that the number now looks
+// taken. markBegun clears that obstacle if the team's entry can be the machine's own: it has the name from the record,
+// or no name yet.
 func (w waitingCopies) markBegun(begun map[string]localstate.Approval) {
 	for i := range w.copies {
 		one := &w.copies[i]
@@ -30,7 +34,7 @@ func (w waitingCopies) markBegun(begun map[string]localstate.Approval) {
 	}
 }
 
-// repeats reports whether the arguments ask for what the record has.
+// repeats reports whether the name, labels and --replace match those of an interrupted approval.
 func repeats(b *localstate.Approval, name string, labels map[string]string, replace bool) bool {
 	recorded := maps.Clone(b.Labels)
 	maps.DeleteFunc(recorded, func(key, _ string) bool {
@@ -41,7 +45,8 @@ func repeats(b *localstate.Approval, name string, labels map[string]string, repl
 	return name == b.Name && replace == (b.Replaces != "") && maps.Equal(labels, recorded)
 }
 
-// checkNotAdmitted returns an error if the interrupted approval has reached the plane, which then keeps its name and labels.
+// checkNotAdmitted returns an error if the interrupted approval already reached the plane. It is then too late to
+// approve the machine with a different name or labels.
 func (a *approval) checkNotAdmitted(ctx context.Context, b *localstate.Approval) error {
 	list, err := a.plane.Machines(ctx, wire.MachineFilter{Names: b.Name})
 	isCopy := func(m wire.Machine) bool { return m.ID != b.Replaces && m.Labels[labelSerial] == b.Labels[labelSerial] }
@@ -52,7 +57,8 @@ func (a *approval) checkNotAdmitted(ctx context.Context, b *localstate.Approval)
 		newcomer{name: b.Name, old: b.Replaces}.describe(), phrase.Pairs(b.Labels)).WithHint("you can then change the name and labels with fleet rename and fleet label")
 }
 
-// isStuck reports whether an error refuses to continue the copy's approval. That must not stop the other copies.
+// isStuck reports whether err means that this machine's interrupted approval cannot be resumed. The other machines
+// should still be approved.
 func (one imageCopy) isStuck(err error) bool {
 	if err == nil || one.begun == nil {
 		return false

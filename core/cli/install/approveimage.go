@@ -21,13 +21,15 @@ import (
 	"fleet.example/fleet/core/workstation/lookup"
 )
 
-// This file approves the copies of a disk image. The person's computer opens each request itself, and admits the very
-// credential and keys that the request names, so the plane cannot put another machine in its place (R7).
+// This file approves machines that booted from a disk image (its "copies"). The workstation decrypts each join request
+// itself, and admits exactly the credential and keys in it, so the plane cannot substitute another machine (R7).
 
 const (
-	// arrivalWait is how long fleet waits for the first checks, so that the next command finds the machines present.
+	// arrivalWait is how long fleet waits for the machines' first check-ins, so that the user's next command finds them
+	// present.
 	arrivalWait = 45 * time.Second
-	// admitGrace is how long an interrupt waits for the plane's answer.
+	// admitGrace is how long fleet keeps waiting for the plane's response after Ctrl-C, so that it can record an
+	// admitted machine.
 	admitGrace = 5 * time.Second
 )
 
@@ -39,7 +41,7 @@ func requestCode(typed string) string {
 	return ""
 }
 
-// choice is a copy that the person wants to admit.
+// choice is a copy that the user wants to admit.
 type choice struct {
 	imageCopy
 	newcomer
@@ -162,7 +164,8 @@ func (a *approval) chooseListed(ctx context.Context, waiting waitingCopies, devi
 	return nil
 }
 
-// noteUnlisted names the copies that the file does not have. A spreadsheet drops leading zeros, but fleet does not guess.
+// noteUnlisted reports the waiting machines that are not in the --from file. It points out serial numbers that differ
+// only in leading zeros, which spreadsheets drop, but does not treat them as matches.
 func (a *approval) noteUnlisted(copies []imageCopy) {
 	absent := map[string]string{}
 	for _, serial := range a.doc.Absent {
@@ -189,7 +192,7 @@ func (a *approval) choose(ctx context.Context, one imageCopy, name string, liste
 		labels[naming.UnconfirmedLabel] = labelSerial
 	}
 	if b := one.begun; b != nil {
-		if repeats(b, name, labels, a.replace) { // the plane may have the machine with this name
+		if repeats(b, name, labels, a.replace) { // skip the name check, because the interrupted run may have admitted it
 			a.choices = append(a.choices, choice{one, newcomer{b.Name, b.Labels, b.Replaces, b.Moved}})
 			return nil
 		}
@@ -204,7 +207,7 @@ func (a *approval) choose(ctx context.Context, one imageCopy, name string, liste
 	return err
 }
 
-// confirm returns an error unless the person agrees to all choices.
+// confirm returns an error unless the user agrees to all choices.
 func (a *approval) confirm(ctx context.Context) error {
 	c := a.plane.Call
 	var forgetful []string
@@ -240,7 +243,9 @@ func (a *approval) confirm(ctx context.Context) error {
 	return fault.New(fault.Refused, "not_approved", "nothing was approved; the machines are still waiting")
 }
 
-// admitAll stops at the first failure, except that of a stuck approval in a file. The machines before it still get their orders.
+// admitAll admits the chosen machines, and sends them the member list and releases. It stops at the first failure, but
+// still sends those orders to the machines admitted so far. With --from, it skips an interrupted approval that cannot
+// be resumed.
 func (a *approval) admitAll(ctx context.Context) (err error) {
 	var machines []lookup.Machine
 	var codes []string
@@ -262,7 +267,7 @@ func (a *approval) admitAll(ctx context.Context) (err error) {
 	}
 	sendListAndReleases(ctx, a.plane, &a.catchUp, machines)
 	for _, code := range codes {
-		if ctx.Err() == nil { // otherwise a repetition leaves the orders
+		if ctx.Err() == nil { // after an interrupt, keep the records, so that a rerun submits the orders
 			err = cmp.Or(err, a.plane.Plane.Admissions().EndApproval(code))
 		}
 	}
@@ -300,7 +305,7 @@ func (a *approval) admit(ctx context.Context, one choice) (string, error) {
 	if err == nil {
 		err = p.Machines().KeepKey(answer.Machine, one.Signing)
 	}
-	if err == nil { // without its labels, the machine must get no order
+	if err == nil { // store the key last: without its labels, the machine must get no orders
 		err = p.Machines().KeepAddress(answer.Machine, localstate.Address{Name: one.name, Value: one.Address.String()})
 	}
 	if err != nil {
@@ -309,7 +314,8 @@ func (a *approval) admit(ctx context.Context, one choice) (string, error) {
 	return answer.Machine, nil
 }
 
-// isRefusal reports whether an error leaves no approval to finish.
+// isRefusal reports whether the plane definitely did not admit the machine, so that the approval's record can be
+// deleted.
 func isRefusal(err error) bool {
 	exit := fault.Of(err).Exit
 	return exit == fault.Refused || exit == fault.Usage || exit == fault.NeedPerson
@@ -327,7 +333,7 @@ func checkAdmitted(p *localstate.Plane, one choice, answer wire.AdmitAnswer) err
 	return refuseKnown(p, answer.Machine)
 }
 
-// awaitChecks sets CheckedIn for the machines that check in time.
+// awaitChecks waits for the admitted machines to check in, and sets CheckedIn for those that do so in time.
 func (a *approval) awaitChecks(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, arrivalWait)
 	defer cancel()
@@ -353,7 +359,8 @@ func pause(ctx context.Context, d time.Duration) {
 	}
 }
 
-// report prints the result, and returns "failure" or else what is left to do.
+// report prints the result. It returns "failure" if that is not nil, or else an error for any machines that still need
+// attention.
 func (a *approval) report(failure error) error {
 	c := a.plane.Call
 	err := cmp.Or(failure, a.leftOver())
@@ -379,7 +386,8 @@ func (a *approval) report(failure error) error {
 	return err
 }
 
-// printJSON puts an error into the document, because some machines may be admitted.
+// printJSON prints the result with any error inside the document, because some machines may have been admitted despite
+// the error.
 func (a *approval) printJSON(err error) error {
 	if err == nil {
 		return a.plane.Call.Print(a.doc)

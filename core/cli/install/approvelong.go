@@ -10,13 +10,15 @@ import (
 	"fleet.example/fleet/core/workstation/localstate"
 )
 
-// exchange is what the secret part of a long code gives the two sides (R7). It is zero for a short code.
+// exchange holds the keys that the user and the machine exchange through the plane, protected by the secret part of a
+// long code (R7). It is zero for a short code.
 type exchange struct {
 	address      order.Address
 	sealedSigner []byte // the login key, for the machine
 }
 
-// openExchange opens the machine's address. It runs before the approval, so a mistyped code admits nothing.
+// openExchange decrypts the machine's encryption key with the long code, and encrypts the user's login key for the
+// machine. It runs before the approval, so that a mistyped code admits nothing.
 func openExchange(p *localstate.Plane, code join.Code, waits wire.Enrollment) (x exchange, err error) {
 	if !code.IsLong() {
 		return x, nil
@@ -42,7 +44,8 @@ func longCodeUnsupported(code join.Code) error {
 		WithHint("approve with the short code, then record the encryption key that the machine prints: fleet approve %s", wire.ShowCode(code.Short))
 }
 
-// begin records the address of a long code, which the plane drops with the approval.
+// begin saves the machine's encryption key locally before the approval, because the plane discards it once the machine
+// is approved.
 func (x exchange) begin(p *localstate.Plane, code join.Code, name string) error {
 	if x.sealedSigner == nil {
 		return nil
@@ -50,8 +53,8 @@ func (x exchange) begin(p *localstate.Plane, code join.Code, name string) error 
 	return p.Admissions().BeginApproval(code.Short, localstate.Approval{Name: name, Address: x.address.String()})
 }
 
-// withBegunApproval says how to finish an interrupted approval of a code that no longer waits. Only the lost answer had
-// the machine's ID, so the person names the machine.
+// withBegunApproval adds a hint if a code is no longer waiting because its approval was interrupted. The machine's ID
+// was in the lost response, so fleet cannot finish by itself; the hint gives the command that stores the saved key.
 func withBegunApproval(p *localstate.Plane, code join.Code, err error) error {
 	all, _ := p.Admissions().BegunApprovals() // they only improve the hint
 	begun := all[code.Short]
@@ -61,8 +64,8 @@ func withBegunApproval(p *localstate.Plane, code join.Code, err error) error {
 	return fault.Of(err).WithHint("an approval of this code was interrupted; if fleet ls shows the machine, run: %s", command.Quote("fleet", "host", "audience", begun.Name, begun.Address))
 }
 
-// keepAddress stores the address of the approved machine, or says what is left to do. "name" is the name that the
-// person gave, or "".
+// keepAddress stores the approved machine's encryption key, or prints the command that does so. "name" is the name that
+// the user gave, or "".
 func (x exchange) keepAddress(c *command.Call, p *localstate.Plane, machine, name string) {
 	if x.sealedSigner == nil {
 		return

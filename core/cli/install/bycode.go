@@ -17,8 +17,8 @@ import (
 )
 
 // byCode stands in for the plane client during an install without a login session. It shows a code, and the
-// plane admits the machine when a logged-in person approves that code (R7). Every machine is therefore
-// still admitted by a logged-in person (R8).
+// plane admits the machine when a logged-in user approves that code (R7). Every machine is therefore
+// still admitted by a logged-in user (R8).
 type byCode struct {
 	client *planeclient.Client
 	call   *command.Call
@@ -46,7 +46,7 @@ func withoutSession(c *factory.Call, was error) (*localstate.Plane, *planeclient
 // Introduce stores the machine's description of itself, which is shown to the approver.
 func (b *byCode) Introduce(r wire.EnrollReport) { b.report = r }
 
-// Admit prints an approval code and waits until a logged-in person approves it.
+// Admit prints an approval code and waits until a logged-in user approves it.
 func (b *byCode) Admit(ctx context.Context, r wire.AdmitRequest) (wire.AdmitAnswer, error) {
 	installation, err := secret.ParseDigest(r.InstallationDigest)
 	if err != nil {

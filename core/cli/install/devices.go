@@ -153,7 +153,7 @@ func deviceColumns(header []string, notef func(string, ...any)) ([]string, error
 	return columns, nil
 }
 
-// rounded matches what a spreadsheet makes of a long number.
+// rounded matches a long number that a spreadsheet has rounded to scientific notation, such as 1.23E+11.
 var rounded = regexp.MustCompile(`^\d([.,]\d+[Ee]\+?|[Ee]\+)\d+$`)
 
 func deviceOf(columns, cells []string) (device, error) {
@@ -191,7 +191,7 @@ func deviceOf(columns, cells []string) (device, error) {
 	return d, checkNaming(d.name, d.labels)
 }
 
-// cellText removes what people write around a number, so that a spreadsheet keeps it as text.
+// cellText strips the ="…" or leading apostrophe with which users make a spreadsheet treat a number as text.
 func cellText(cell string) string {
 	cell = strings.TrimSpace(cell)
 	if inner, isFormula := strings.CutPrefix(cell, `="`); isFormula {

@@ -13,9 +13,11 @@ import (
 	"fleet.example/fleet/core/workstation/localstate"
 )
 
-// takeFormerName returns the name that a reinstalled server has had, or "". The new machine would otherwise get the server's host
-// name, and fleet would not see which machine it replaces. An address can also pass to another device, so the person must
-// have typed the old machine's ID, or agree.
+// takeFormerName returns the name of the machine that used to be on a reinstalled server, or "". Without it, the new
+// machine would be named after the host, and fleet would not see which machine it replaces.
+//
+// A network address can pass to a different device, so the user must either have typed the old machine's ID or confirm
+// at a prompt.
 func (opts *installOptions) takeFormerName(ctx context.Context, e *installenv.Env, p *localstate.Plane, client *planeclient.Client, o install.Options) (string, error) {
 	typedID := wire.IsMachineID(opts.host)
 	if !typedID && (!o.Replace || o.TypedName() != "") {

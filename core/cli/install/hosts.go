@@ -34,7 +34,7 @@ const (
 	maxHostErrors = 50
 )
 
-// hostList collects the hosts of a file in any format. Its error lists all mistakes, so that a person can correct the
+// hostList collects the hosts of a file in any format. Its error lists all mistakes, so that a user can correct the
 // file in one go, and comes before any host is changed.
 type hostList struct {
 	base           install.Options
@@ -53,7 +53,7 @@ func (l *hostList) refuse(where string, err error) {
 	l.mistakes = append(l.mistakes, fmt.Sprintf("%s of %s: %s", where, l.source, err))
 }
 
-// full reports whether reading on is useless.
+// full reports whether the list has too many errors or hosts to continue reading.
 func (l *hostList) full() bool { return len(l.mistakes) > maxHostErrors || len(l.hosts) > maxHosts }
 
 // add adds the hosts of a line: HOST [fingerprint=…] [name=…] [label.k=v]. A range in HOST stands for several hosts. The
@@ -182,12 +182,12 @@ func parseHosts(r io.Reader, base install.Options) ([]install.Options, error) {
 	return list.result()
 }
 
-// network matches the ways in which people write several addresses: with a prefix length, a netmask, a dash or a wildcard.
+// network matches the ways in which users write several addresses: with a prefix length, a netmask, a dash or a wildcard.
 var network = sync.OnceValue(func() *regexp.Regexp {
 	return regexp.MustCompile(`(^|@)\[?([0-9a-fA-F]*[.:][0-9a-fA-F.:]*/[\d.]+|(\d+\.){3}(\d+-[\d.]+|[xX])|[^@]*\*[^@]*)\]?(:\d+)?$`)
 })
 
-// noHosts has the words that spreadsheets put into the column of hosts, in lower case.
+// noHosts lists, in lower case, words that appear in a spreadsheet's host column but are not hosts.
 var noHosts = []string{"total", "totals", "subtotal", "sum", "count", "summe", "gesamt", "ergebnis", "totale", "totaal", "n/a", "tbd", "?"}
 
 // checkHost validates the first word of a line. It rejects invalid SSH destinations and syntax from other
@@ -331,7 +331,8 @@ func readHosts(ctx context.Context, c *command.Call, o install.Options, file str
 	return parseHosts(bytes.NewReader(saved), o)
 }
 
-// isProgram looks at the content too, because all files are executable on some file systems.
+// isProgram reports whether a hosts file is an executable. It checks the content as well as the mode, because some file
+// systems mark every file as executable.
 func isProgram(file string, content []byte) bool {
 	info, err := os.Stat(file)
 	isExecutable := err == nil && info.Mode()&0o111 != 0

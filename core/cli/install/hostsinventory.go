@@ -93,7 +93,8 @@ func utf8Locale() string {
 	return "C.UTF-8"
 }
 
-// ansibleDefaults are the settings of ansible.cfg and of Ansible's variables for the hosts that have none of their own.
+// ansibleDefaults holds the settings from ansible.cfg and Ansible's environment variables, which apply to hosts that do
+// not set their own.
 type ansibleDefaults struct {
 	user, port, identity string
 	sshArguments         map[string]string // by sshArgumentSettings
@@ -178,7 +179,7 @@ var trailingComment = sync.OnceValue(func() *regexp.Regexp { return regexp.MustC
 var usedVariables = []string{"ansible_connection", "ansible_host", "ansible_ssh_host", "ansible_user", "ansible_ssh_user", "ansible_port", "ansible_ssh_port",
 	"ansible_private_key_file", "ansible_ssh_private_key_file", "ansible_ssh_args", "ansible_ssh_common_args", "ansible_ssh_extra_args", "ansible_group_priority"}
 
-// becomeVariables count only with --sudo. An inventory alone gives nobody root.
+// becomeVariables are used only with --sudo, so that an inventory alone cannot make fleet install as root.
 var becomeVariables = []string{"ansible_become", "ansible_become_user", "ansible_become_method"}
 
 // becomesRoot reports whether --sudo applies to the host.
@@ -197,8 +198,9 @@ func (v inventoryVariables) becomesRoot() (bool, error) {
 	return becomes, err
 }
 
-// route reads the host's ssh arguments, in the sequence in which Ansible gives them to ssh. If the command line has
-// the route in `typed`, fleet need not understand them.
+// route finds the jump host, user and port in a host's ssh arguments, reading them in the order in which Ansible passes
+// them to ssh. If the user's own flags ("typed") specify a proxy, those win, and arguments that fleet cannot translate
+// are not an error.
 func (v inventoryVariables) route(defaults ansibleDefaults, typed sshconfig.Flags) (inventoryRoute, error) {
 	var line strings.Builder
 	var unreadable error
@@ -276,7 +278,8 @@ func parseInventory(c *command.Call, base install.Options, text []byte, defaults
 	return list.result()
 }
 
-// addInventoryHost prefers the variables in the sequence in which Ansible's connection plugin ssh does.
+// addInventoryHost adds one inventory host to the list. It gives the variables the same precedence as Ansible's ssh
+// connection plugin.
 func addInventoryHost(list *hostList, host string, variables inventoryVariables, defaults ansibleDefaults, groups []string) error {
 	address, addressErr := variables.word("ansible_ssh_host", "ansible_host")
 	user, userErr := variables.word("ansible_ssh_user", "ansible_user")

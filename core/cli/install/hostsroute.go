@@ -15,7 +15,7 @@ import (
 
 // This file finds the route to a host in the ssh arguments of an inventory. fleet runs no command from an inventory, so it
 // translates a ProxyCommand into a jump host. It refuses a route that it cannot translate, because the host's private address
-// can belong to another host in this computer's network.
+// can belong to another host in this workstation's network.
 
 // sshArguments is a command line of ssh.
 type sshArguments struct {
@@ -72,7 +72,7 @@ func (a sshArguments) take(key string) string {
 	return a.options[key]
 }
 
-// checkRest returns an error if an option that nobody has taken can change the route.
+// checkRest returns an error if one of the options that take has not consumed could change which host ssh reaches.
 func (a sshArguments) checkRest(hasOwnConfig bool) error {
 	if hasOwnConfig { // it replaces the file that the inventory names
 		a.take("-F")

@@ -79,7 +79,8 @@ func noteOddLabel(column string, notef func(string, ...any)) {
 	}
 }
 
-// isTable reports whether a hosts file is a table. A host named "host" in fleet's own format is none.
+// isTable reports whether a hosts file is a CSV table. A file in fleet's own format whose first host is named "host"
+// does not count.
 func isTable(file string, text []byte) bool {
 	_, header := openTable(text)
 	hasOption := slices.ContainsFunc(header, func(h string) bool { return strings.Contains(h, "=") })

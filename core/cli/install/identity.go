@@ -54,7 +54,8 @@ func checkNaming(name string, labels map[string]string) error {
 	return naming.CheckLabels(labels)
 }
 
-// noteGivenName tells the team that the person has chosen the name of an installed machine, or accepts it with --with-each.
+// noteGivenName queues an installed machine's name for the team as confirmed, if the user chose it or accepted it with
+// --with-each.
 func noteGivenName(p *localstate.Plane, m *wire.Machine, o install.Options, withEach bool) error {
 	entry, err := p.Entries().Get(m.ID)
 	accepted := withEach && o.Name == "" && (entry.Name == "" || entry.Name == m.Name)

@@ -131,7 +131,7 @@ func (s *setup) say(format string, args ...any) {
 	}
 }
 
-// prepareServer does all that needs root, and logs in.
+// prepareServer performs all the steps that need root on the server, and logs in to the plane.
 func (s *setup) prepareServer(ctx context.Context, e *installenv.Env, request install.Options) error {
 	installer, err := e.Installer(nil, nil)
 	if err != nil {
@@ -165,7 +165,7 @@ func (s *setup) prepareServer(ctx context.Context, e *installenv.Env, request in
 		return err
 	}
 	if request.Name != "" {
-		if err := s.host.EnableLinger(ctx); err != nil { // the install says what follows from that
+		if err := s.host.EnableLinger(ctx); err != nil { // the install explains the consequence
 			e.Notef("cannot enable lingering: %v", err)
 		}
 	}
@@ -183,7 +183,7 @@ func (s *setup) inspect(ctx context.Context) (err error) {
 	return err
 }
 
-// create takes all steps up to the team.
+// create installs and starts the plane and depot, fetches their keys, logs in and creates the team.
 func (s *setup) create(ctx context.Context, e *installenv.Env, hostName string) error {
 	programs, err := s.programsToUpload(e)
 	if err != nil {
@@ -260,7 +260,7 @@ func (s *setup) logIn(ctx context.Context) error {
 	return s.record.Save(s.stateDir)
 }
 
-// logInAgain takes the place of create on a server that is complete.
+// logInAgain logs in to a server that is already set up. It is called instead of create.
 func (s *setup) logInAgain(ctx context.Context) error {
 	r := s.record
 	if cmp.Or(s.url, r.URL) != r.URL || cmp.Or(s.depotURL, r.DepotURL) != r.DepotURL {

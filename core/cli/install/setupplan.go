@@ -50,7 +50,7 @@ func (s *setup) againWith(url string) string {
 	return s.call.Again(command.TypedFlag{Name: "url", Value: url, Valued: true})
 }
 
-// checkFormerPlane refuses a URL at which this computer knows an earlier plane, as after a reinstall of the host.
+// checkFormerPlane refuses a URL at which this workstation knows an earlier plane, as after a reinstall of the host.
 func (s *setup) checkFormerPlane() error {
 	url := s.record.URL
 	known, err := s.call.Factory.Dirs.OpenPlane(url)
@@ -110,7 +110,7 @@ func (s *setup) showPlan(programs *artifact.Artifact) {
 // reachWithin is how long fleet waits for a port of the new server.
 const reachWithin = 10 * time.Second
 
-// checkReachable names the ports that this computer cannot reach. It precedes the login, after which the URL is fixed.
+// checkReachable names the ports that this workstation cannot reach. It precedes the login, after which the URL is fixed.
 func (s *setup) checkReachable(ctx context.Context) error {
 	if s.call.Getenv("HTTPS_PROXY") != "" || s.call.Getenv("https_proxy") != "" { // a direct connection would prove nothing
 		return nil

@@ -19,8 +19,9 @@ import (
 	"fleet.example/fleet/core/workstation/localstate"
 )
 
-// planSudo does what --sudo needs before the first connection. It returns the machines that leave a personal account, by the
-// destination of the install. Links decide that, and not the host's files, which any account there could forge.
+// planSudo prepares an install with --sudo before any connection is made. It returns the machines that will move from a
+// personal account to root, keyed by routeName. It finds them in the local links rather than on the host, where any
+// account could plant misleading files.
 func (opts *installOptions) planSudo(ctx context.Context, e *installenv.Env, p *localstate.Plane, hosts []install.Options) (map[string]localstate.Link, error) {
 	links := planeops.KnownLinks(p)
 	usesSudo := slices.ContainsFunc(hosts, func(o install.Options) bool { return o.Sudo })
@@ -56,7 +57,7 @@ func (opts *installOptions) planSudo(ctx context.Context, e *installenv.Env, p *
 	if !usesSudo {
 		return nil, nil
 	}
-	e.Call.Factory.Sudo.ConfirmsAll = opts.yes && !wire.IsMachineID(opts.host) // a colleague can change a link
+	e.Call.Factory.Sudo.ConfirmsAll = opts.yes && !wire.IsMachineID(opts.host) // --yes does not cover a stored link, which a colleague could have changed
 	return moves, opts.announceRoot(ctx, e.Call.Call, p, hosts[0].StatementSigners)
 }
 
@@ -96,7 +97,8 @@ func predecessor(o install.Options, user string, links []localstate.Link) (*loca
 	return nil, nil
 }
 
-// getsReleases is false after a move, because scripts that were written for a personal account would now run as root.
+// getsReleases reports whether the installed machine should get the team's releases immediately. A machine that moved
+// to root does not, because scripts written for a personal account would now run as root.
 func getsReleases(o install.Options) bool { return !o.Sudo || !o.Replace }
 
 // announceRoot names the keys whose orders will run as root, and asks at a terminal. "keys" are those of --signers.

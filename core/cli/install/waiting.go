@@ -23,8 +23,8 @@ import (
 // labelSerial is the signed label with which the team remembers that a serial number is used.
 const labelSerial = "serial"
 
-// serialKey returns the value of labelSerial, by which serial numbers are compared. It is a digest if the number cannot
-// be a label, such as a hardware address, which the plane must not store.
+// serialKey returns the normalized form of a serial number, which is stored in labelSerial and used for comparisons. If
+// the number is not allowed in a label, such as a MAC address, which the plane must not store, it returns a digest.
 func serialKey(serial string) string {
 	key := strings.ToUpper(serial)
 	if naming.CheckLabels(map[string]string{labelSerial: key}) != nil {
@@ -33,17 +33,17 @@ func serialKey(serial string) string {
 	return key
 }
 
-// imageCopy is a copy of a disk image that waits for approval.
+// imageCopy is a machine that booted from a disk image and is waiting for approval.
 type imageCopy struct {
 	join.Request
 	sealed   []byte
 	begun    *localstate.Approval // set if an approval was interrupted
 	image    string
 	retired  bool
-	obstacle string // why its serial number does not approve it, or ""
+	obstacle string // why it cannot be approved by serial number, or ""
 }
 
-// waitingCopies is what waits at the plane, and what the team has admitted before.
+// waitingCopies holds the machines that are waiting for approval, and the serial numbers that the team already uses.
 type waitingCopies struct {
 	copies []imageCopy       // sorted by serial number
 	used   map[string]string // the names of the team's machines, by serialKey
@@ -82,7 +82,8 @@ func findCopies(ctx context.Context, plane keyring.Admitter) (waitingCopies, err
 	return w, nil
 }
 
-// openRequests also returns the number of requests that no image opens.
+// openRequests decrypts the join requests, and notes why any of them cannot be approved by serial number. It also
+// returns how many requests belong to no known image.
 func openRequests(images []team.Image, entries []localstate.TeamEntry, requests [][]byte) (w waitingCopies, unknown int) {
 	w.used = map[string]string{}
 	for _, e := range entries {
@@ -94,7 +95,7 @@ func openRequests(images []team.Image, entries []localstate.TeamEntry, requests 
 		}
 	}
 	w.claims = map[string]int{}
-	seen := map[join.Request]bool{} // anybody can send a request again that they have seen
+	seen := map[join.Request]bool{} // anyone can send a request again that they have seen
 	for _, sealed := range requests {
 		request, image, opened := team.OpenRequest(images, sealed)
 		one := imageCopy{Request: request, sealed: sealed, image: image.Name, retired: image.Retired}
@@ -180,11 +181,11 @@ func (w waitingCopies) show(c *command.Call) error {
 	return err
 }
 
-// hintedCopies is for how many copies fleet prints the command that approves them.
+// hintedCopies limits how many approval commands fleet suggests.
 const hintedCopies = 3
 
-// nextSteps returns the commands that approve the first of these copies. Anybody with the image can claim a serial number,
-// so each line names the condition.
+// nextSteps returns commands that approve the first few of these machines. Anyone with the image can claim any serial
+// number, so each hint tells the user to compare the code on the device first.
 func (w waitingCopies) nextSteps(among []copyDoc) (lines []string) {
 	hasExample := false // the command is the same for all new machines
 	for _, one := range w.copies {

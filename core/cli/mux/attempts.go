@@ -15,11 +15,11 @@ import (
 // gatherAttemptsFor is how long a shared mux waits for further attempts before it writes.
 const gatherAttemptsFor = 2 * time.Second
 
-// attemptLog stores the result of each connection attempt in the machine's link. A write replaces the file with all
-// links, so the log gathers the attempts of a command. A private mux writes once, when it ends. A shared one writes
-// the first attempt of a command at once, and the others when no more arrive.
+// attemptLog stores the result of each connection attempt in the machine's link.
 //
-// A killed mux loses the attempts that it has gathered. They are only shown, and decide nothing.
+// Every write replaces the whole links file, so the log batches its writes. A private mux writes once, when it exits. A
+// shared mux writes a command's first attempt immediately, and the rest once they stop arriving. Killing the mux loses
+// the unwritten attempts, which is harmless because they are only displayed.
 type attemptLog struct {
 	env     *muxEnv
 	private bool
@@ -30,7 +30,7 @@ type attemptLog struct {
 	timer    *time.Timer
 }
 
-// record skips an attempt that has succeeded like the one before it.
+// record queues the result of a connection attempt. It skips a success if the stored result is already a success.
 func (l *attemptLog) record(h mux.Hello, err error) {
 	attempt := localstate.Attempt{Last: "ok", At: wire.TimeTextOf(time.Now())}
 	switch f := fault.Of(err); {

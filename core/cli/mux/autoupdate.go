@@ -142,7 +142,7 @@ func (u *autoUpdater) artifacts(in *install.Env, m server.Upkept, dirs []string)
 	return &addplugins.Composer{Dirs: dirs, Signers: in.Signers, Catalog: u.Catalog, Key: key, Notef: u.Notef}
 }
 
-// key returns the person's key if it signs without a touch. It asks the ssh-agent of the connection, because the
+// key returns the user's key if it signs without a touch. It asks the ssh-agent of the connection, because the
 // ssh-agent with which the mux has started may be gone.
 func (u *autoUpdater) key(m server.Upkept) (ssh.Signer, func(), error) {
 	plane, err := u.Dirs.OpenPlane(m.Hello.Plane)

@@ -12,7 +12,7 @@ import (
 	"fleet.example/fleet/core/secret"
 )
 
-// joinAtDepot waits at the depot until the machine is there.
+// joinAtDepot opens the user's end of a relayed connection, and waits for the machine to connect to the depot.
 func joinAtDepot(ctx context.Context, m *wire.MeetingPass) (net.Conn, error) {
 	route := depot.Route{Proxy: proxy.Setting{URL: secret.Of(m.Proxy), NoProxy: m.NoProxy}}
 	waiting, err := depot.Arrive(ctx, m.Place, depot.Person, route)

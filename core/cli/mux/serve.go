@@ -259,7 +259,8 @@ func (e *muxEnv) linksOf(plane string) (*localstate.Plane, error) {
 	return first.(*localstate.Plane), nil
 }
 
-// recordAddress saves a machine's order address. The caller must have verified the machine's identity (R5).
+// recordAddress stores a machine's encryption key and signing key. The caller must have verified the machine's identity
+// (R5).
 func (e *muxEnv) recordAddress(plane, machine string, id wire.Identity) {
 	p, err := e.Dirs.OpenPlane(plane)
 	if err != nil {

@@ -8,7 +8,7 @@ import (
 
 // WriteInvitation writes an invitation into a new private file.
 func WriteInvitation(c *command.Call, file string, invited invitation.Invitation) error {
-	if invited.Secret.Empty() { // the plane knows the key, and ignores the first line
+	if invited.Secret.Empty() { // the plane already knows the key, so the first line is only a placeholder
 		invited.Secret = secret.New("fi_")
 	}
 	return secretOutput{file}.write(c, invited.Format().Reveal())

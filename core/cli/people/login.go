@@ -210,7 +210,7 @@ func (opts *Login) LogIn(ctx context.Context, c *factory.Call, url string) (*wir
 		return nil, opts.explainAtSetup(err, invite.Servers)
 	}
 	if known != nil && known.Login().Person() != "" && known.Login().Person() != answer.Person {
-		// Warn if the account has changed: anybody can add someone else's public key to their own account.
+		// Warn if the account has changed: anyone can add someone else's public key to their own account.
 		c.Notef("this key belongs to %s, but your last login here was as %s", answer.Person, known.Login().Person())
 	}
 	saved, err := c.Factory.Dirs.SaveLogin(ctx, url, roots, fp, answer)
@@ -221,7 +221,7 @@ func (opts *Login) LogIn(ctx context.Context, c *factory.Call, url string) (*wir
 		return nil, err
 	}
 	if known != nil && known.Login().Person() != answer.Person {
-		// Another person's session must not stay on this computer.
+		// Another user's session must not stay on this workstation.
 		if err := saved.Login().EndSessions(ctx, c.Factory.AnonymousClient); err != nil {
 			c.Notef("cannot revoke the login session of %s: %s; run fleet logout to try again", known.Login().Person(), fault.Of(err).Msg)
 		}
@@ -235,7 +235,8 @@ func (opts *Login) LogIn(ctx context.Context, c *factory.Call, url string) (*wir
 	return &wire.Whoami{Schema: wire.SchemaWhoami, Plane: url, Kind: "person", Name: answer.Person, Role: answer.Role, Key: fp, ExpiresAt: &answer.ExpiresAt}, nil
 }
 
-// keySource returns the key of the login. The invitation must have been read.
+// keySource returns the source of the SSH key to log in with. Call Invitation first, because the invitation can name
+// the key.
 func (opts *Login) keySource(c *factory.Call) *keyring.Source {
 	switch who := c.Factory.Identity; {
 	case opts.key != nil:
@@ -247,8 +248,8 @@ func (opts *Login) keySource(c *factory.Call) *keyring.Source {
 	return opts.key
 }
 
-// nameNewKeys warns about keys that were added to the person's account within the last hour. Such keys
-// cannot sign changes yet, so the person has time to remove one that an attacker added.
+// nameNewKeys warns about keys that were added to the user's account within the last hour. Such keys
+// cannot sign changes yet, so the user has time to remove one that an attacker added.
 func nameNewKeys(ctx context.Context, c *command.Call, client *planeclient.Client, person, own string) {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()

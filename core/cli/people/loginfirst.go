@@ -28,8 +28,8 @@ import (
 // offeredTeamDir is the directory in HOME that a login offers for a team.
 const offeredTeamDir = "fleet-team"
 
-// FirstLogin takes all four steps with the invitation of planed setup, and asks nothing. keyFile is the value of --key,
-// and renew is the command that writes a new invitation on the server.
+// FirstLogin performs all four steps with the invitation from planed setup, without prompting. keyFile is the value of
+// --key, and renew is the command that writes a new invitation on the server.
 func FirstLogin(ctx context.Context, c *factory.Call, invite invitation.Invitation, keyFile, renew string) error {
 	opts := &Login{KeyFile: keyFile, invite: invite, wantsTeam: true, renew: renew}
 	me, err := opts.LogIn(ctx, c, invite.Servers.Plane)
@@ -42,7 +42,7 @@ func FirstLogin(ctx context.Context, c *factory.Call, invite invitation.Invitati
 	return opts.prepareComputer(ctx, c, invite.Servers.Plane, invite.Servers)
 }
 
-// createKey gives a person without an SSH key one, and returns it as keyring.Login does.
+// createKey creates an SSH key for a user who has none, and returns it as keyring.Login does.
 func createKey(c *command.Call) (ssh.Signer, func(), error) {
 	file, err := keyring.Create(c)
 	if err != nil {
@@ -52,7 +52,7 @@ func createKey(c *command.Call) (ssh.Signer, func(), error) {
 	return keyring.Login(c, "--key", file, nil)
 }
 
-// explainAtSetup says what helps if a server does not take the invitation of planed setup. "invited" can be nil.
+// explainAtSetup adds a hint to an error from logging in with the invitation from planed setup. "invited" can be nil.
 func (opts *Login) explainAtSetup(err error, invited *invitation.Servers) error {
 	if invited == nil {
 		return err
@@ -70,7 +70,8 @@ func (opts *Login) explainAtSetup(err error, invited *invitation.Servers) error 
 	return f
 }
 
-// prepareComputer follows a login. It chooses the depot of an invitation, if "invited" is not nil, and starts a team.
+// prepareComputer runs after a login. It selects the invitation's depot if "invited" is not nil, and creates a team if
+// the user wants one.
 func (opts *Login) prepareComputer(ctx context.Context, c *factory.Call, url string, invited *invitation.Servers) error {
 	f := c.Factory
 	f.SelectPlane(url)
@@ -122,7 +123,7 @@ func (opts *Login) useDepot(ctx context.Context, c *factory.Call, p *localstate.
 	return nil
 }
 
-// teamToStart returns the directory of --new-team, or the one that the person agrees to, or "".
+// teamToStart returns the directory of --new-team, or the one that the user agrees to, or "".
 func (opts *Login) teamToStart(ctx context.Context, c *factory.Call, p *localstate.Plane) (string, error) {
 	switch v := p.Team(); {
 	case opts.newTeam != "":

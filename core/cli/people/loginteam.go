@@ -20,7 +20,7 @@ import (
 	"fleet.example/fleet/core/workstation/teamdir"
 )
 
-// FetchDirectory gets the directory of an invitation that names one into "dir".
+// FetchDirectory downloads the team's directory into "dir", if the invitation names one.
 func (opts *Login) FetchDirectory(ctx context.Context, c *factory.Call, dir string) error {
 	known, _ := c.Factory.Dirs.OpenPlane("") // it only helps to choose among several keys
 	signer, done, err := opts.keySource(c).Open(c.Call, known)
@@ -32,7 +32,7 @@ func (opts *Login) FetchDirectory(ctx context.Context, c *factory.Call, dir stri
 	return keyring.NameRefused(team.FetchInvited(ctx, s, opts.invite, dir), signer.PublicKey(), opts.invite.SSHKeys)
 }
 
-// chosenKey is a team.SigningKey that its finder closes.
+// chosenKey is a team.SigningKey for a key that is already open. The code that opened the key closes it.
 type chosenKey struct {
 	signer ssh.Signer
 	call   *command.Call
@@ -79,7 +79,8 @@ func (opts *Login) confirmInvitedTeam(ctx context.Context, c *factory.Call) (*te
 	return accepted, team.CheckOneTeam(dirs, known, dir, id)
 }
 
-// joinTeam follows the login with a team's invitation. The key of --key also serves for the team's links.
+// joinTeam runs after a login with a team's invitation. It selects the team, and makes the team's links use the key
+// from --key.
 func (opts *Login) joinTeam(ctx context.Context, c *factory.Call, url string, accepted *teamdir.Accepted) error {
 	v := &accepted.View
 	p, err := c.Factory.Dirs.OpenPlane(url)
@@ -109,7 +110,8 @@ func (opts *Login) joinTeam(ctx context.Context, c *factory.Call, url string, ac
 	return nil
 }
 
-// hasBegunReplacement reports whether an interrupted login has used the invitation, and has yet to remove the old key.
+// hasBegunReplacement reports whether an earlier, interrupted login already redeemed this fleet team replace-key
+// invitation, so that only removing the old key remains.
 func hasBegunReplacement(c *factory.Call, invite invitation.Invitation) bool {
 	if invite.Replaces == "" {
 		return false

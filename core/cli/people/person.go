@@ -36,7 +36,7 @@ type personOptions struct {
 	name string
 }
 
-// checkName returns a usage error if the name of a person or token is malformed.
+// checkName returns a usage error if the name of a user or token is malformed.
 func checkName(name string) error {
 	if wire.CheckName(name) != nil {
 		return fault.Usagef("%q: %s", phrase.Clean(name), wire.ErrName)
@@ -44,7 +44,7 @@ func checkName(name string) error {
 	return nil
 }
 
-// printPersonChange prints the result of a change to a person's account, including any revoked sessions, tokens and
+// printPersonChange prints the result of a change to a user's account, including any revoked sessions, tokens and
 // invitations.
 func printPersonChange(c *command.Call, change wire.PersonChanged) error {
 	if c.WantsJSON() {

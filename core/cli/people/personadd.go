@@ -86,7 +86,7 @@ func runPersonAdd(ctx context.Context, c *factory.Call, opts personAddOptions) e
 	return nil
 }
 
-// roleAfterLogin returns the role that the person has after using the invitation. An invitation never lowers a role,
+// roleAfterLogin returns the role that the user has after using the invitation. An invitation never lowers a role,
 // so it is an error if --role asks for that.
 func (o personAddOptions) roleAfterLogin(ctx context.Context, client *planeclient.Client) (string, error) {
 	person, err := client.Person(ctx, o.name)
@@ -104,7 +104,7 @@ func (o personAddOptions) roleAfterLogin(ctx context.Context, client *planeclien
 	return person.Role, nil
 }
 
-// pinFlag returns the --ca-pin flag that a person needs for their first login to this plane. It returns "" if
+// pinFlag returns the --ca-pin flag that a user needs for their first login to this plane. It returns "" if
 // the plane has a publicly trusted certificate.
 func pinFlag(rootsPEM string) string {
 	block, _ := pem.Decode([]byte(rootsPEM))

@@ -47,7 +47,7 @@ func runPersonLs(ctx context.Context, c *factory.Call) error {
 	return nil
 }
 
-// personGrid counts only the tokens that the plane shows to "me".
+// personGrid formats users as a table. It shows token counts only for the users whose tokens "me" may see.
 func personGrid(list []wire.Person, me wire.Whoami, now time.Time) *termtable.Grid {
 	g := &termtable.Grid{Head: []string{"NAME", "ROLE", "STATE", "KEYS", "SESSIONS", "TOKENS", "LAST LOGIN"}, Flex: []int{0}}
 	for _, p := range list {

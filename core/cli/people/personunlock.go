@@ -90,7 +90,7 @@ func runPersonUnlock(ctx context.Context, c *factory.Call, opts personUnlockOpti
 	return nil
 }
 
-// unlockPerson unlocks a person. Unless "since" is zero, the plane first removes the keys that were added after it.
+// unlockPerson unlocks a user. Unless "since" is zero, the plane first removes the keys that were added after it.
 func unlockPerson(ctx context.Context, client *planeclient.Client, name string, since time.Time, keep []string) (wire.PersonChanged, error) {
 	if since.IsZero() {
 		return client.UnlockPerson(ctx, name)
@@ -103,7 +103,7 @@ func unlockPerson(ctx context.Context, client *planeclient.Client, name string, 
 	return change, err
 }
 
-// personExists reports whether the plane has a person with this name.
+// personExists reports whether the plane has a user with this name.
 func personExists(ctx context.Context, p *planeclient.Client, name string) bool {
 	_, err := p.Person(ctx, name)
 	return err == nil
@@ -113,7 +113,7 @@ func personExists(ctx context.Context, p *planeclient.Client, name string) bool 
 // warns about such keys, because an attacker may have added them.
 const suspicious = 24 * time.Hour
 
-// showKeysLeft lists a person's remaining SSH keys after their account is unlocked. It also prints a removal
+// showKeysLeft lists a user's remaining SSH keys after their account is unlocked. It also prints a removal
 // command for each key that was added shortly before the account was locked.
 func showKeysLeft(c *command.Call, name string, p wire.Person, removed []string) {
 	left := slices.DeleteFunc(slices.Clone(p.Keys), func(k wire.PersonKey) bool { return slices.Contains(removed, k.Fingerprint) })

@@ -20,7 +20,7 @@ func (o *secretOutput) flag() command.Flag {
 	return command.String(&o.path, "out", "", "new private `FILE` for the secret, or - for standard output")
 }
 
-// check finds the usual mistakes before the plane creates the secret.
+// check rejects an unusable --out before the plane creates the secret, which would otherwise be lost.
 func (o secretOutput) check(c *command.Call) error {
 	switch {
 	case o.path == "":

@@ -89,7 +89,7 @@ func runTokenAdd(ctx context.Context, c *factory.Call, opts tokenAddOptions) err
 		created.Token.Schema = wire.SchemaToken
 		return c.Print(created.Token)
 	}
-	if command.IsTerminal(c.Stderr) { // cron would mail this line
+	if command.IsTerminal(c.Stderr) { // only on a terminal, because cron would mail this line
 		c.Notef("added the token %s", created.Name)
 	}
 	return nil

@@ -48,7 +48,8 @@ func runWeb(ctx context.Context, c *factory.Call, opts webOptions) error {
 	if err != nil {
 		return err
 	}
-	// A compromised plane must not be able to send a person elsewhere, so the person has to name the URL too.
+	// Use the alternate URL only if the user also typed it with --pages-url, so that a compromised plane cannot send
+	// the user to another site.
 	confirmed, _ := wire.PlaneURL(opts.pagesURL)
 	secondName := link.PagesURL != "" && link.PagesURL == confirmed
 	if secondName {

@@ -11,7 +11,7 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// whoamiDoc adds to the plane's answer what only this computer knows.
+// whoamiDoc is the plane's response plus details that only this workstation knows.
 type whoamiDoc struct {
 	wire.Whoami
 	IdentityFrom string   `json:"identity_from,omitempty"`

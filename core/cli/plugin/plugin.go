@@ -44,7 +44,7 @@ PLUGIN is NAME, KIND-NAME or fleet-KIND-NAME, such as runit or service-runit.`,
 
 const systemFlag = "system"
 
-// catalogToChange returns the person's plugin catalog, or the system-wide catalog if --system is set.
+// catalogToChange returns the user's plugin catalog, or the system-wide catalog if --system is set.
 func catalogToChange(b installenv.Build, c *factory.Call, system bool) (*plugin.Catalog, error) {
 	if !system {
 		e, err := installenv.New(b, c)

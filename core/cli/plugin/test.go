@@ -87,7 +87,7 @@ func (opts *testOptions) run(ctx context.Context, e *installenv.Env, c *factory.
 	return printTest(e, doc)
 }
 
-// testHere runs the read-only conformance checks for a plugin on this computer.
+// testHere runs the read-only conformance checks for a plugin on this workstation.
 func testHere(ctx context.Context, e *installenv.Env, path string, options map[string]string) (plugin.TestDoc, error) {
 	facts, err := localhost.Gather()
 	if err != nil {

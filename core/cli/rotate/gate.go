@@ -86,8 +86,8 @@ func (gateMover) record(context.Context, wire.MaterialRotation) error { return n
 // isAway reports whether a straggler is a machine that is not present.
 func isAway(s wire.RotationStraggler) bool { return s.Machine != "" && s.Presence != wire.Present }
 
-// leavingMover is a gateMover that tells the plane not to wait for some stragglers. That loses no machine, because a
-// machine fetches the gate token with its credential alone (R26).
+// leavingMover is a gateMover that tells the plane not to wait for some stragglers. They are not locked out, because a
+// machine needs only its own credential to fetch the new gate token later (R26).
 type leavingMover struct {
 	gateMover
 	call    *command.Call
@@ -109,7 +109,7 @@ func (m *leavingMover) observe(ctx context.Context, r wire.MaterialRotation) {
 	if len(request.Leave) == 0 {
 		return
 	}
-	// After another kind of failure, the next call tries again.
+	// Stop asking only if the plane refuses. After any other failure, the next call tries again.
 	if _, err := m.client.SteerRotation(ctx, r.Kind, request); err != nil && fault.Of(err).Exit == fault.Refused {
 		m.refused = true
 		m.call.Notef("fleet: warning: cannot skip the offline machines: %s", err)

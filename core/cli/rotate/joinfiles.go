@@ -11,14 +11,15 @@ import (
 	"fleet.example/fleet/core/workstation/staleimages"
 )
 
-// warnOfJoinFiles names the images and admissions that a rotation will make outdated, and returns all that it has found.
-// The call must not be silenced. A failure does not stop the rotation, which can be urgent.
+// warnOfJoinFiles warns about the images and admissions that a rotation will make outdated, and returns all images and
+// admissions that it found. Pass a call that --quiet has not silenced. A failure does not stop the rotation, which may
+// be urgent.
 func warnOfJoinFiles(ctx context.Context, c *factory.Call, plane *localstate.Plane, client *planeclient.Client, kind string, opts rolloutOptions) staleimages.Files {
 	if opts.status || opts.abort {
 		return staleimages.Files{}
 	}
 	files, err := staleimages.Find(ctx, factory.TeamSession(c, plane, ""), client)
-	// The rotation itself reports a plane that is away or wants a login.
+	// Do not warn if the plane is unreachable or needs a login, because the rotation itself will report that.
 	if f := fault.Of(err); f != nil && f.Exit != fault.Unreachable && f.Exit != fault.NeedPerson && ctx.Err() == nil {
 		c.Notef("fleet: warning: cannot determine which images and admissions contain the current %s: %s", materialName(kind), err)
 	}

@@ -39,7 +39,7 @@ func silenced(c *factory.Call, quiet bool) *factory.Call {
 // maxSummarized is how many failures a summary describes.
 const maxSummarized = 20
 
-// awayError is the error of a machine that is merely away.
+// awayError marks the error of a machine that is just offline or stopped, which --quiet does not report.
 type awayError struct{ error }
 
 func (e awayError) Unwrap() error { return e.error }
@@ -58,7 +58,7 @@ func (l *failureLog) around(do fanout.Do) fanout.Do {
 			l.mu.Lock()
 			defer l.mu.Unlock()
 			line := one.Label() + ": " + phrase.Clean(err.Error())
-			if f := fault.Of(err); f.Code == wire.ConcernClone { // the summary has no other way to the remedy
+			if f := fault.Of(err); f.Code == wire.ConcernClone { // otherwise the summary would not show the fix
 				line += "; " + f.Hint
 			}
 			l.lines = append(l.lines, line)

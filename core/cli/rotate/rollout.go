@@ -15,9 +15,9 @@ import (
 	"fleet.example/fleet/core/workstation/lookup"
 )
 
-// This file has what fleet rotate gate, url and ca share. Each rolls out a new version of some material that all
-// machines hold: the gate token, the plane's URL or its root certificate. The plane runs the rotation. The command
-// starts, joins or aborts it, and follows it.
+// This file holds what fleet rotate gate, url and ca have in common. Each replaces one of the shared settings that all
+// machines hold: the gate token, the plane's URL or its root certificate. The plane runs the rotation; the command only
+// starts, joins or aborts it, and shows its progress.
 
 const (
 	// rolloutWait is the default value for --timeout.
@@ -113,7 +113,7 @@ type mover interface {
 	// begin returns true if a rotation to the same value is already running.
 	begin(ctx context.Context, current fetchRotation, req *wire.RotationRequest) (joins bool, err error)
 	abort(ctx context.Context, current fetchRotation, req *wire.RotationRequest) error
-	// record updates what this computer trusts. It is called when the plane has accepted the request, and again when the
+	// record updates what this workstation trusts. It is called when the plane has accepted the request, and again when the
 	// rotation has ended.
 	record(ctx context.Context, r wire.MaterialRotation) error
 	// observe is called with the rotation's state every second, and once more after the rotation ends.
@@ -185,7 +185,8 @@ func resolveSkipped(ctx context.Context, client *planeclient.Client, names []str
 // maxSkipped is how many machines the plane leaves out of one rotation.
 const maxSkipped = 1000
 
-// selectSkipped returns the IDs of the machines that a selector matches. If they are too many, it returns the absent ones.
+// selectSkipped returns the IDs of the machines that a selector matches. If there are more than maxSkipped, it returns
+// only the absent ones.
 func selectSkipped(ctx context.Context, client *planeclient.Client, selector string) (ids []string, err error) {
 	machines, err := client.NamesAndIDs(ctx, wire.MachineFilter{Selector: selector})
 	if err == nil && len(machines) > maxSkipped {

@@ -118,7 +118,7 @@ func stragglerName(s wire.RotationStraggler) string {
 	return phrase.MachineName(s.Name, s.Machine)
 }
 
-// materialName returns the human-readable name of a material kind, such as "gate token".
+// materialName returns the display name of a shared setting, such as "gate token".
 func materialName(kind string) string {
 	switch kind {
 	case wire.MaterialGate:

@@ -210,19 +210,21 @@ func (r *credentialRotation) poll(ctx context.Context, before wire.Machine) (wir
 	return r.client.Machine(ctx, before.ID)
 }
 
-// cannotRotate reports whether a machine needs a person before it can rotate.
+// cannotRotate reports whether a machine needs a user's help before it can rotate.
 func cannotRotate(m wire.Machine) bool {
 	return rotationBlocker(m) != nil || isBehind(m) || isStuck(m)
 }
 
-// isBehind ignores an outdated credential while the machine checks in, because a copy or a thief presents it then.
+// isBehind reports whether a machine is locked out because it presents an outdated credential. If the machine is
+// checking in normally, the outdated credential must come from a clone or an attacker, so it does not count.
 func isBehind(m wire.Machine) bool { return m.Presence != wire.Present && phrase.UsedOldGeneration(m) }
 
-// stuckAfter is shorter than the time between two nightly jobs.
+// stuckAfter is how long a staged credential may go unused. It is under a day, so that the next nightly job reports the
+// machine.
 const stuckAfter = 12 * time.Hour
 
-// isStuck reports whether a machine keeps checking, long after it has staged a credential that it never uses. The age of the
-// request says nothing, because the machine may just have woken.
+// isStuck reports whether a machine keeps checking in with its old credential long after staging a new one. It measures
+// from the staging rather than from the request, because the machine may have been asleep until just now.
 func isStuck(m wire.Machine) bool {
 	staged := m.Credential.StagedAt
 	return m.Presence == wire.Present && staged != nil && m.LastCheck != nil && m.LastCheck.Sub(staged.Time) > stuckAfter
@@ -301,7 +303,7 @@ func rotationBlocker(m wire.Machine) *wire.Blocker {
 
 const requestStaysOpen = "the request stays open; you can see it with fleet show"
 
-// reasonForDelay returns the reason why a machine has not rotated yet, and a hint for the person.
+// reasonForDelay returns the reason why a machine has not rotated yet, and a hint for the user.
 func reasonForDelay(m wire.Machine) (words, hint string) {
 	name := command.Quote(phrase.MachineName(m.Name, m.ID))
 	switch b := rotationBlocker(m); {

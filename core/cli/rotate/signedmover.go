@@ -64,7 +64,7 @@ func (o signedOptions) confirmedURLs() (urls []string, err error) {
 	return urls, nil
 }
 
-// signedMover rotates the plane's URL or root certificate. Both changes need a person's signature.
+// signedMover rotates the plane's URL or root certificate. Both changes need a user's signature.
 type signedMover struct {
 	material string // wire.MaterialURL or wire.MaterialTrust
 	newValue string // the new URL or root certificate
@@ -97,7 +97,7 @@ func (s *signedMover) begin(ctx context.Context, current fetchRotation, req *wir
 			return false, fault.New(fault.Refused, wire.CodeConflict, "another rotation of the %s is running", materialName(s.material)).
 				WithHint("fleet rotate %s --status shows it; --resume waits for it; --abort returns to the previous version", phrase.RotateVerb(s.material))
 		}
-		if s.material == wire.MaterialURL { // the person typed this URL, so remember it for a later --resume
+		if s.material == wire.MaterialURL { // the user typed this URL, so remember it for a later --resume
 			return true, s.plane.KeepURLs(ctx, s.newValue)
 		}
 		return true, nil
@@ -108,9 +108,11 @@ func (s *signedMover) begin(ctx context.Context, current fetchRotation, req *wir
 	return false, s.sign(ctx, r, s.newValue, req)
 }
 
-// record implements mover. fleet trusts a URL or a root only after the plane has accepted it, and hands the roots that
-// it trusts to each machine that it installs. During a rotation, either root may have issued the plane's certificate.
-// Afterwards only one is valid. The plane says which, but it can only choose among those that fleet trusts.
+// record implements mover. It stores a new URL or root only after the plane has accepted it, because fleet passes the
+// roots that it trusts on to every machine that it installs.
+//
+// During a rotation, fleet trusts both roots, since either may have issued the plane's certificate. Afterward the plane
+// says which one remains, but it can only choose among those that fleet already trusts.
 func (s *signedMover) record(ctx context.Context, r wire.MaterialRotation) error {
 	if s.signed != nil {
 		if err := s.plane.KeepURLs(ctx, s.signed.URL, s.signed.Planes...); err != nil {
@@ -144,8 +146,8 @@ func (s *signedMover) recordRoots(ctx context.Context, plane *localstate.Plane, 
 	return plane.KeepOnlyRoots(ctx, r.Value)
 }
 
-// recordWithSystemRoots is record for a move to or from the system's roots. The plane has both certificates, so fleet
-// changes what it trusts only at the end, and only to the value that the person has named.
+// recordWithSystemRoots is record for a rotation to or from the operating system's roots. The plane serves both
+// certificates meanwhile, so fleet switches only when the rotation is done, and only to the value that the user named.
 func (s *signedMover) recordWithSystemRoots(ctx context.Context, plane *localstate.Plane, r wire.MaterialRotation) error {
 	switch {
 	case r.State != wire.RotationDone || hasValue(s.material, plane.RootsPEM(), r.Value):
@@ -157,7 +159,7 @@ func (s *signedMover) recordWithSystemRoots(ctx context.Context, plane *localsta
 	return nil
 }
 
-// checkPublicCertificate returns an error unless the roots of this computer's system verify the plane.
+// checkPublicCertificate returns an error unless the roots of this workstation's system verify the plane.
 func (s *signedMover) checkPublicCertificate(ctx context.Context) error {
 	client, err := s.call.Factory.AnonymousClient(s.plane.URL(), planeclient.SystemRoots)
 	if err != nil {
@@ -223,7 +225,7 @@ func (s *signedMover) abort(ctx context.Context, current fetchRotation, req *wir
 
 // observe implements mover. During a URL rotation, it connects to the new URL, because the rotation proceeds only after
 // a client has reached that URL. The connection carries the login token, so fleet connects only to a URL that the
-// person has typed or signed. When the rotation is done, fleet saves the new URL.
+// user has typed or signed. When the rotation is done, fleet saves the new URL.
 func (s *signedMover) observe(ctx context.Context, r wire.MaterialRotation) {
 	if s.material != wire.MaterialURL {
 		return
@@ -253,7 +255,7 @@ func (s *signedMover) observe(ctx context.Context, r wire.MaterialRotation) {
 	}
 }
 
-// isConfirmed reports whether the person has typed or signed url as the plane's new URL.
+// isConfirmed reports whether the user has typed or signed url as the plane's new URL.
 func (s *signedMover) isConfirmed(url string) bool {
 	if s.newValue != "" {
 		return url == s.newValue

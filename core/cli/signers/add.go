@@ -85,7 +85,8 @@ func (opts *addOptions) run(ctx context.Context, e *installenv.Env, c *factory.C
 	return opts.orOrder.Run(ctx, c, sel, signersAddition{installer: installer, keys: keys, number: agentmaint.ChangeNumber()})
 }
 
-// signersAddition gives keys their rights on machines. An older agent must not grant more than was asked for.
+// signersAddition adds signers to machines. It formats the request so that an older agent refuses it rather than
+// ignoring a key's limits.
 type signersAddition struct {
 	installer *install.Env
 	keys      []wire.Signer
@@ -162,7 +163,7 @@ func (a signersAddition) OverSSH(ctx context.Context, one *fanout.One) (fanout.O
 }
 
 // keys returns the public keys from the file that --key names. Without --key, it returns
-// the public key with which the person logged in.
+// the public key with which the user logged in.
 func (opts *addOptions) keys(c *factory.Call) ([]wire.Signer, error) {
 	file := opts.keyFile
 	if !opts.keyFileSet {

@@ -31,9 +31,10 @@ import (
 type signersDoc struct {
 	Schema  string         `json:"schema"`
 	Signers []listedSigner `json:"signers"`
-	// Reported means that the list comes from the plane. It then has no keys and comments, and only the team's limits.
+	// Reported is true if the list comes from the machine's last report to the plane, rather than from the machine. It
+	// then has no public keys or comments, and shows limits only for the team's keys.
 	Reported   bool     `json:"reported"`
-	AgeS       *float64 `json:"age_s"`      // 0 over SSH; null if the machine has never sent a check
+	AgeS       *float64 `json:"age_s"`      // 0 over SSH; null if the machine has never checked in
 	Incomplete bool     `json:"incomplete"` // the machine may accept other keys too
 }
 
@@ -176,11 +177,11 @@ func signersOverSSH(ctx context.Context, installer *install.Env, link localstate
 	return list.Signers, nil
 }
 
-// peopleWait is how long a list of signers waits for the names of people.
+// peopleWait limits how long fleet signers ls waits for the plane to return users' names.
 const peopleWait = 5 * time.Second
 
-// peopleByKey returns the names of people by the fingerprints of their keys. The names are only for display. Without a team,
-// there are none if the plane does not answer, or if the caller has a token, which may not list people.
+// peopleByKey maps key fingerprints to user names, for display only. The names come from the team and from the plane.
+// The plane contributes none if it is unreachable, or if the caller uses a token, which may not list users.
 func peopleByKey(ctx context.Context, c *factory.Call) map[string]string {
 	names := map[string]string{}
 	if plane, err := c.Factory.Plane(); err == nil && plane.Team() != nil {

@@ -66,8 +66,8 @@ type signersRemoval struct {
 	many         bool // the command line can select more than one machine
 }
 
-// AsOrder returns the order for one machine. Where the agent allows it, the order is a repair, so that it need not wait
-// for the orders that the key has signed. A machine that lacks the key has not failed.
+// AsOrder returns the order that removes the keys from one machine. If the agent supports it, the order is a repair, so
+// that it does not wait behind orders signed with those keys. It succeeds even if the machine did not have a key.
 func (r signersRemoval) AsOrder(agent wire.MachineAgent) (agentmaint.Order, error) {
 	order := agentmaint.ShellOrder(install.RemoveSignersOrder, append([]string{r.number}, r.fingerprints...)...)
 	order.Kind = wire.KindSigners
@@ -77,7 +77,8 @@ func (r signersRemoval) AsOrder(agent wire.MachineAgent) (agentmaint.Order, erro
 	return order, nil
 }
 
-// OverSSH does not report a machine that lacks a key as failed, if the key is removed from several machines.
+// OverSSH removes the keys from one machine. If the command selects several machines, it is not a failure that one of
+// them did not have a key.
 func (r signersRemoval) OverSSH(ctx context.Context, one *fanout.One) (fanout.Outcome, error) {
 	err := r.installer.RemoveSigners(ctx, *one.Link, r.number, r.fingerprints)
 	switch missing := agentmaint.MissingSigners(err); {

@@ -142,7 +142,7 @@ func (opts *addOptions) run(ctx context.Context, e *installenv.Env, c *factory.C
 	return syncErr
 }
 
-// checkInvite finds the usual mistakes before anything changes.
+// checkInvite validates --invite before anything is changed.
 func (opts *addOptions) checkInvite(v *teamdir.View) error {
 	if opts.invite == "" {
 		return nil
@@ -150,7 +150,7 @@ func (opts *addOptions) checkInvite(v *teamdir.View) error {
 	return cmp.Or(v.Mode().RequireChain("--invite"), checkInvitePath(opts.invite))
 }
 
-// changeList writes the next list, unless it would be the same. It returns what the person does next.
+// changeList writes the next member list, unless nothing would change. It returns the advice on what to do next.
 func (opts *addOptions) changeList(ctx context.Context, c *factory.Call, p *localstate.Plane, keys []wire.Signer) (next string, err error) {
 	editor, err := team.Edit(ctx, factory.TeamSession(c, p, opts.sync.OrOrder.SignKey))
 	if err != nil {
@@ -182,7 +182,8 @@ func (opts *addOptions) changeList(ctx context.Context, c *factory.Call, p *loca
 	return next, editor.ReplaceList(ctx, list)
 }
 
-// unlockHint prefers an invitation, because a plain unlock gives the person the earlier role and keys back.
+// unlockHint returns the command that lets a returning member log in again. It prefers an invitation, because a plain
+// unlock would also restore the user's old role and keys.
 func (opts *addOptions) unlockHint(v *teamdir.View) string {
 	if v.Mode().IsUpgraded() {
 		return team.InviteCommand(opts.Name)

@@ -88,7 +88,7 @@ func readOneKey(c *command.Call, file string) (wire.Signer, error) {
 	return keys[0], nil
 }
 
-// checkDepotInvite checks the value of --invite for a member's further computer.
+// checkDepotInvite validates --invite for a member's additional workstation.
 func checkDepotInvite(v *teamdir.View, path string) error {
 	switch {
 	case path == "":
@@ -99,7 +99,7 @@ func checkDepotInvite(v *teamdir.View, path string) error {
 	return checkInvitePath(path)
 }
 
-// inviteComputer writes the invitation, if there is one, and says what the new computer runs.
+// inviteComputer writes the invitation if --invite was given, and tells the user what to run on the new workstation.
 func (opts *addKeyOptions) inviteComputer(ctx context.Context, c *factory.Call, p *localstate.Plane, key wire.Signer) error {
 	switch v := p.Team(); {
 	case opts.invite != "":
@@ -117,7 +117,7 @@ func (opts *addKeyOptions) inviteComputer(ctx context.Context, c *factory.Call, 
 	return nil
 }
 
-// addKeyAtPlane adds a key to the person's account, unless it is there already.
+// addKeyAtPlane adds a key to the user's account, unless it is there already.
 func addKeyAtPlane(ctx context.Context, c *factory.Call, key wire.Signer) error {
 	p, client, err := c.Factory.Connect()
 	if err != nil {

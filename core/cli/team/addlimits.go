@@ -55,7 +55,8 @@ func (opts *addOptions) checkLimits(p *localstate.Plane, keys []wire.Signer) err
 	return p.Team().Mode().RequireUpgraded("--invite for a limited key")
 }
 
-// warnIfUninvited warns if --allow-patches will have no effect, because files are encrypted for a key's invitation.
+// warnIfUninvited warns if --allow-patches will have no effect yet. Release files are encrypted for the age key in a
+// job's invitation, so the job needs one.
 func (opts *addOptions) warnIfUninvited(c *factory.Call, accepted *teamdir.Accepted, keys []wire.Signer) {
 	isUninvited := func(key wire.Signer) bool {
 		return signerfile.AllowsPatches(key) && accepted.JobReader(key.Fingerprint, time.Now()) == ""
@@ -101,8 +102,8 @@ func (opts *addOptions) limitToMachines(ctx context.Context, c *factory.Call, p 
 	return keys, nil
 }
 
-// keysWithNewEnd applies --until to the member's keys that have an end, or to the one whose fingerprint is in --key. They
-// must all have the same end.
+// keysWithNewEnd applies --until to the member's keys that already have an expiry, or to the one whose fingerprint is
+// in --key. It fails if those keys expire at different times.
 func (opts *addOptions) keysWithNewEnd(c *factory.Call) ([]wire.Signer, error) {
 	p, err := teamautosave.Plane(c)
 	if err != nil {
@@ -136,7 +137,8 @@ func (opts *addOptions) keysWithNewEnd(c *factory.Call) ([]wire.Signer, error) {
 	return keys, err
 }
 
-// updatePlane gives a member who can log in already the role and the limits of the list.
+// updatePlane updates the member's role and limits at the plane to match the member list, if the member already has a
+// login.
 func (opts *addOptions) updatePlane(ctx context.Context, c *factory.Call, p *localstate.Plane, change team.RightsChange) error {
 	demote := (opts.AdminSet && !opts.Admin) || change.LimitsFullKey()
 	if !p.Team().Mode().IsUpgraded() || (opts.invite != "" && !demote) { // the invitation does the rest

@@ -98,7 +98,8 @@ func describeRights(key teamlist.Key, machines []teamdir.Machine) string {
 	return work + ", on " + where + ", " + end
 }
 
-// confirmWidening guards against a command that lacks some of the member's limits.
+// confirmWidening asks for confirmation if the command gives an existing member more rights. That is often an accident,
+// because limits that are not repeated on the command line are dropped.
 func (opts *addOptions) confirmWidening(ctx context.Context, c *command.Call, change team.RightsChange) error {
 	gains := change.Gains()
 	if len(gains) == 0 {

@@ -14,12 +14,13 @@ import (
 	"fleet.example/fleet/core/workstation/team"
 )
 
-// SyncApproved leaves an order with the team's lists for machines that have just been approved or admitted, because their
-// bundle may be old (R49). An approval itself has no room for them. It does not wait for the machines.
+// SyncApproved queues an order with the team's member lists for newly approved or admitted machines, because the list
+// in their bundle may be outdated (R49). The approval itself is too small to carry the lists. It does not wait for the
+// machines.
 func SyncApproved(ctx context.Context, c *factory.Call, p *localstate.Plane, machines []lookup.Machine) error {
 	inForce, err := p.Lists().Deliverable()
 	if inForce == nil || (len(inForce.Lists()) == 1 && inForce.Head.Upgrades == "" && len(inForce.Added) == 0) {
-		return err // every bundle of the team has that list
+		return err // the team has only its first member list, which every bundle contains
 	}
 	list, err := p.Lists().ForMachines()
 	if err != nil {
@@ -29,8 +30,9 @@ func SyncApproved(ctx context.Context, c *factory.Call, p *localstate.Plane, mac
 	job := batch.Job{Machines: machines}
 	var agent wire.MachineAgent
 	if all := inForce.Update(""); all.Size() > team.OrderStep {
-		// Nobody knows the bundle's list yet, so the machine starts from the pin. As a step, the lists beside the order
-		// cannot make it refuse. An older agent applies them if they reach back far enough.
+		// The chain is too long for one order, and we do not know which list the bundle had. So the order makes the
+		// machine start afresh from the current list. The lists that accompany the order are marked as a step, so that
+		// a gap in them cannot make the machine refuse it. An older agent applies them if they reach back far enough.
 		s.List.TakeOver = true
 		agent.Answers = []string{wire.FeatureTeamSteps}
 		all.StepTo = all.Head

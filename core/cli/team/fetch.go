@@ -13,11 +13,13 @@ import (
 	"fleet.example/fleet/core/workstation/team"
 )
 
-// maxAsked limits the machines that fetchLists connects to, because the plane says which ones have other lists.
+// maxAsked limits how many machines fetchLists connects to. The plane reports which machines have other member lists,
+// and could name them all.
 const maxAsked = 16
 
-// fetchLists puts the lists into the directory that the built-in depot or a linked machine holds and this computer lacks.
-// A party that does not answer causes only a note. The editor verifies each list.
+// fetchLists downloads the member lists that the built-in depot or a linked machine has and this workstation is
+// missing, and adds the valid ones to the team's directory. If the depot or a machine does not respond, it only prints
+// a message.
 func fetchLists(ctx context.Context, e *installenv.Env, p *localstate.Plane, signKey string) error {
 	inForce, _ := p.Lists().InForce() // without lists, the directory needs its repair first
 	if inForce == nil {
@@ -54,7 +56,7 @@ func (f *fetch) lacks(d teamlist.Digest) bool {
 	return d.Valid() && !f.inForce.Has(d) && !slices.ContainsFunc(f.lists, func(file teamlist.File) bool { return file.Digest() == d })
 }
 
-// keepNewLists keeps the new lists in a party's answer.
+// keepNewLists collects the unknown member lists from a response of the depot or a machine.
 func (f *fetch) keepNewLists(text []byte, err error) error {
 	if err != nil {
 		return err

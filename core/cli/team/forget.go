@@ -50,7 +50,7 @@ everything that this workstation received after that time.`,
 	})
 }
 
-// run does not read the directory, which may be gone or invalid.
+// run implements fleet team forget. It does not read the team's directory, which may be missing or invalid.
 func (opts *forgetOptions) run(ctx context.Context, c *factory.Call) error {
 	if opts.since != "" && !opts.keepMachines {
 		return fault.Usagef("--since needs --keep-machines")
@@ -112,7 +112,8 @@ func (opts *forgetOptions) run(ctx context.Context, c *factory.Call) error {
 	return rmtree.Remove(state)
 }
 
-// goBack gives the planes the machines that the team had at a time, and returns the view of that time.
+// goBack resets each plane's local links and keys to the team's state at an earlier time, and returns the team's view
+// as of that time.
 func goBack(ctx context.Context, c *factory.Call, v *teamdir.View, planes []*localstate.Plane, to time.Time) (*teamdir.View, error) {
 	earlier, err := team.StateAt(c.Factory.Dirs, v, to)
 	if err != nil {
@@ -126,7 +127,7 @@ func goBack(ctx context.Context, c *factory.Call, v *teamdir.View, planes []*loc
 	return &earlier.View, nil
 }
 
-// forgottenDir returns the directory that the person has typed, or else that of the current plane's team.
+// forgottenDir returns the directory that the user has typed, or else that of the current plane's team.
 func forgottenDir(c *factory.Call, typed string) (string, error) {
 	if typed != "" {
 		return cmdflags.TeamDir(c.Call, typed)

@@ -74,5 +74,5 @@ func gitFlag(into *bool) command.Flag {
 	return command.Bool(into, "git", "share the directory through git, even if the team has a built-in depot")
 }
 
-// commitFirst returns the sentence that begins the advice after a change, or "".
+// commitFirst returns "Commit the directory. " if the team uses git, and otherwise "".
 func commitFirst(v *teamdir.View) string { return team.WithGit(v, "Commit the directory. ") }

@@ -39,7 +39,7 @@ func checkInvitePath(path string) error {
 	return nil
 }
 
-// writeWithAccess first lets the member into the plane.
+// writeWithAccess gives the member a login at the plane, and then writes the invitation.
 func (f *invitationFile) writeWithAccess(ctx context.Context, c *factory.Call, p *localstate.Plane) error {
 	_, client, err := c.Factory.Connect()
 	if err != nil {
@@ -52,7 +52,8 @@ func (f *invitationFile) writeWithAccess(ctx context.Context, c *factory.Call, p
 	return f.write(ctx, c, p, atPlane)
 }
 
-// write records the invitation for the team, and writes the file. "atPlane" is empty if the plane knows the keys.
+// write records the invitation in the team's directory, and writes the file. "atPlane" is the plane's own invitation
+// secret, or empty if the plane already knows the member's keys.
 func (f *invitationFile) write(ctx context.Context, c *factory.Call, p *localstate.Plane, atPlane secret.Text) (err error) {
 	var fingerprints []string
 	for _, key := range f.keys {
@@ -91,8 +92,8 @@ func (f *invitationFile) explain(c *command.Call) {
 	}
 }
 
-// storeOrGoOn uploads a change before the steps that depend on it. An unreachable depot is not an error, but a conflict
-// is.
+// storeOrGoOn uploads pending team changes before later steps rely on them. It ignores a depot that is unreachable or
+// refuses them, but fails if the member list has forked.
 func storeOrGoOn(ctx context.Context, c *factory.Call, p *localstate.Plane) error {
 	if err := c.Factory.Store(ctx, p); fault.CodeOf(err) != factory.CodeUnstored {
 		return err

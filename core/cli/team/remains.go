@@ -11,7 +11,8 @@ import (
 	"fleet.example/fleet/core/workstation/team"
 )
 
-// printRemains names every machine, because a list with gaps would make a person stop too early.
+// printRemains prints where removed keys still work. It never truncates the lists of machines, because the user could
+// then wrongly think that the removal is finished.
 func printRemains(out *command.Text, remains team.Remains) {
 	keys := remains.FormerKeys
 	for _, key := range keys {
@@ -66,7 +67,7 @@ func printRemains(out *command.Text, remains team.Remains) {
 	}
 }
 
-// findRemains asks the plane and the built-in depot.
+// findRemains asks the plane and the built-in depot where removed keys still work.
 func findRemains(ctx context.Context, c *factory.Call, p *localstate.Plane) (r team.Remains, err error) {
 	if !team.CanRemain(p.Team()) {
 		return r, nil

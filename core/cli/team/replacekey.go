@@ -116,7 +116,8 @@ func (opts *replaceKeyOptions) plan(c *factory.Call) (*keyReplacement, error) {
 	return r, nil
 }
 
-// newKey reads FILE. A key that this computer will use must prove that it can sign.
+// newKey reads the new key from FILE. If this workstation is going to use the key, newKey makes a test signature to be
+// sure that it can.
 func (opts *replaceKeyOptions) newKey(c *command.Call) (wire.Signer, error) {
 	if opts.invite != "" {
 		return readOneKey(c, opts.file)
@@ -143,7 +144,7 @@ func (opts *replaceKeyOptions) replace(ctx context.Context, r *keyReplacement) e
 			return err
 		}
 		return r.retireOldKey(ctx)
-	case r.Old == r.plane.Login().Key(): // a key cannot remove itself, so the new computer does that
+	case r.Old == r.plane.Login().Key(): // a key cannot remove itself, so the new workstation removes it
 		return r.invite(ctx, opts.invite, r.Old)
 	}
 	retireErr := r.retireOldKey(ctx)
@@ -178,7 +179,7 @@ func FinishReplacement(b installenv.Build) people.FinishReplacement {
 	}
 }
 
-// unfinished adds the command that goes on after a failure.
+// unfinished adds the command that resumes the replacement to an error.
 func unfinished(err error, again string) error {
 	if err == nil || onlyWaits(err) {
 		return err
@@ -186,7 +187,7 @@ func unfinished(err error, again string) error {
 	return fault.Of(fmt.Errorf("the replacement is incomplete, so keep both keys: %w", err)).AddSteps(remedy.Fix("to continue").WithLine(again))
 }
 
-// onlyWaits reports whether a step has done its work, and waits for machines that are away.
+// onlyWaits reports whether err only means that some machines are offline and have yet to receive the change.
 func onlyWaits(err error) bool {
 	exit, is := errors.AsType[*command.Exit](err)
 	return is && exit.Status == fault.NotYet

@@ -32,14 +32,16 @@ type keyReplacement struct {
 	plane *localstate.Plane
 }
 
-// session prints only warnings, because the notes about a removal do not fit a member who stays.
+// session returns a team session that prints only warnings, because the usual messages about a removal would mislead
+// when the member stays.
 func (r *keyReplacement) session() team.Session {
 	s := factory.TeamSession(r.call, r.plane, "")
 	s.Quiet = true
 	return s
 }
 
-// check asks the plane and the depot for everything that could stop a later step. It names the work that will be lost.
+// check looks at the plane and the depot for anything that could make a later step fail. It also warns about the orders
+// and versions that the replacement will cancel.
 func (r *keyReplacement) check(ctx context.Context) error {
 	client, err := batchcmd.Open(r.call, reach.OverLinks(), "")
 	if err != nil {
@@ -77,8 +79,8 @@ func (r *keyReplacement) check(ctx context.Context) error {
 	return nil
 }
 
-// findWork returns the old key's work. Its waiting orders omit releases, which are signed again, and the team's lists, which
-// bring the new key to the machines that are away.
+// findWork returns the orders and versions that the old key signed. It omits two kinds of waiting order that need not
+// be cancelled: releases, which are signed again, and member list updates, which bring the new key to offline machines.
 func (r *keyReplacement) findWork(ctx context.Context, client *batchcmd.Client) (work leftWork, err error) {
 	keys := []string{r.Old}
 	err = errors.Join(work.findOrders(ctx, client, keys, nil), work.findVersions(ctx, client, keys))
@@ -108,7 +110,8 @@ func (r *keyReplacement) addNewKey(ctx context.Context) error {
 	return r.sync(ctx, new(syncOptions))
 }
 
-// sync gives all machines the list. It shows their results only after a failure, or if it must ask for touches.
+// sync sends the member list to all machines. It hides the per-machine output unless something fails, or a security key
+// needs prompts to touch it.
 func (r *keyReplacement) sync(ctx context.Context, opts *syncOptions) error {
 	var output lockedBuffer
 	quiet := *r.call.Call
@@ -146,7 +149,7 @@ func (b *lockedBuffer) Write(p []byte) (int, error) {
 	return b.text.Write(p)
 }
 
-// switchLogin makes this computer use the new key, for the plane and for its links.
+// switchLogin makes this workstation use the new key, for the plane and for its links.
 func (r *keyReplacement) switchLogin(ctx context.Context, key string) (err error) {
 	f := r.call.Factory
 	if err := r.plane.Login().BeginReplacement(r.Old, r.New.Fingerprint); err != nil {
@@ -182,11 +185,12 @@ func (r *keyReplacement) invite(ctx context.Context, path, replaces string) erro
 	return nil
 }
 
-// retireOldKey removes the old key everywhere. The releases come first, so that none is ever held.
+// retireOldKey removes the old key everywhere. It re-signs the key's releases first, so that they are never held for
+// having a removed author.
 func (r *keyReplacement) retireOldKey(ctx context.Context) error {
 	c := r.call
 	removal := &removeOptions{Removal: team.Removal{Name: r.Member, Fingerprint: r.Old}}
-	if !r.plane.Team().List.IsFormer(r.Old) { // a key that was removed otherwise may be stolen, so its work is not kept
+	if !r.plane.Team().List.IsFormer(r.Old) { // if the key is already removed, it may have been stolen, so do not keep its work
 		releasecmd.RecordVerdicts(ctx, c, "", r.Old)
 		if _, err := removal.keepVersions(ctx, c, []string{r.Old}); err != nil {
 			return err
@@ -232,7 +236,8 @@ func (r *keyReplacement) cancelOrders(ctx context.Context) error {
 	return work.cancelWaiting(ctx, client)
 }
 
-// removeFromList also adds this computer again, because its entry may have ended with the old key.
+// removeFromList removes the old key from the member list. It then adds this workstation again, because the old key may
+// have signed its entry.
 func (r *keyReplacement) removeFromList(ctx context.Context, removal team.Removal) error {
 	if err := removal.RemoveFromList(ctx, r.session(), nil); err != nil {
 		return err

@@ -25,8 +25,10 @@ import (
 	"fleet.example/fleet/core/workstation/team"
 )
 
-// restoredServer is one fleet login with the invitation of a restore. The server stays closed until the
-// last step, and each step can be repeated. The depot opens before the plane, so an open plane means that nothing is left.
+// restoredServer is the state of a fleet login with the invitation that a server restore writes.
+//
+// The server refuses other users until the last step, and each step is safe to repeat. The depot reopens before the
+// plane, so once the plane is open, the work is complete.
 type restoredServer struct {
 	call      *factory.Call
 	opts      *syncOptions
@@ -36,12 +38,12 @@ type restoredServer struct {
 	plane     *localstate.Plane
 	from      team.Restored
 	accepted  []risk
-	otherPin  string // of the backup's root, if this computer does not trust that root yet
+	otherPin  string // of the backup's root, if this workstation does not trust that root yet
 	witnesses team.Witnesses
 	me        *wire.Whoami
 }
 
-// Reopen returns the part of fleet login that needs the team.
+// Reopen returns the part of fleet login that brings a restored server up to date from the team's directory.
 func Reopen(b installenv.Build) people.Reopen {
 	return func(ctx context.Context, c *factory.Call, login *people.Login) (*wire.Whoami, error) {
 		r := &restoredServer{call: c, opts: new(syncOptions)}
@@ -59,7 +61,8 @@ func Reopen(b installenv.Build) people.Reopen {
 	}
 }
 
-// syncMachines replaces the orders with the team's list that the restore has ended. The login has succeeded whatever the machines do.
+// syncMachines sends the member list to the machines again, because the restore voided any orders that were carrying
+// it. A failure is only a warning, since the login has already succeeded.
 func (r *restoredServer) syncMachines(ctx context.Context, b installenv.Build) {
 	r.opts.takeOverOnly = r.witnesses.Compared // settleOwnList has refused, or has replaced their list
 	r.opts.OrOrder.Detach = true
@@ -105,7 +108,8 @@ func (r *restoredServer) bringUpToDate(ctx context.Context) error {
 	return r.catchUp(ctx, state)
 }
 
-// read finds the invitation and the person's key. It does not open the team, because that would ask the closed depot.
+// read loads the invitation and the user's key. It does not open the team yet, because that would contact the depot,
+// which is still closed.
 func (r *restoredServer) read(ctx context.Context, login *people.Login) (err error) {
 	if r.accepted, err = parseRisks(login.Risks); err != nil {
 		return err
@@ -151,7 +155,7 @@ func (r *restoredServer) usesDepot() bool {
 	return v.HasBuiltInDepot() && v.Settings.Depot.Pin == r.invited.Servers.DepotPin
 }
 
-// refillDepot also fetches what the backup has and this computer lacks.
+// refillDepot gains access to the restored depot, and syncs the team's directory with it in both directions.
 func (r *restoredServer) refillDepot(ctx context.Context) (err error) {
 	state, claimErr := r.depot.ClaimRestore(ctx, r.invited.Servers.DepotSecret, r.key.Key)
 	r.call.Factory.FetchTeam()
@@ -240,7 +244,8 @@ func (r *restoredServer) catchUp(ctx context.Context, state wire.RestoreState) e
 	return nil
 }
 
-// sendList gives the list to a depot that does not keep the directory, and makes sure that the depot has it.
+// sendList sends the member list to the restored depot, and verifies that the depot accepted it. A team that uses git
+// needs this, because syncing the directory does not involve the depot.
 func (r *restoredServer) sendList(ctx context.Context) error {
 	if !r.usesDepot() {
 		return nil

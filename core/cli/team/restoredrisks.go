@@ -17,8 +17,8 @@ import (
 	"fleet.example/fleet/core/workstation/teamdir"
 )
 
-// risk is a reason to keep a restored server closed. A person accepts each risk by its name, so that neither a habit nor the
-// answer to another risk lets a removed person in.
+// risk is a reason not to reopen a restored server. The user must accept each risk by name with --accept-risk, so that
+// a habitual --yes, or accepting a different risk, cannot let a removed member back in.
 type risk string
 
 const (
@@ -43,7 +43,7 @@ func parseRisks(text string) (risks []risk, err error) {
 
 func (r *restoredServer) accepts(one risk) bool { return slices.Contains(r.accepted, one) }
 
-// accepting returns the step that accepts one more risk.
+// accepting returns a hint with the current command line, extended to accept one more risk.
 func (r *restoredServer) accepting(more risk, text string) remedy.Step {
 	value := ""
 	for _, earlier := range r.accepted {
@@ -62,7 +62,7 @@ func (r *restoredServer) isDropped(member teamdir.Person) bool {
 	return true
 }
 
-// passOn returns the step that names the other administrators.
+// passOn returns a hint to hand the invitation to another administrator.
 func (r *restoredServer) passOn() remedy.Step {
 	var names []string
 	for _, member := range r.plane.Team().People {
@@ -77,7 +77,8 @@ func (r *restoredServer) passOn() remedy.Step {
 	return remedy.Fix(text, "login", "--invite-file", "fleet.invite")
 }
 
-// checkRoot keeps a computer from returning silently to a root that the team has replaced.
+// checkRoot fails if the restored plane presents a root certificate that this workstation does not trust, unless the
+// user accepts that risk. The backup may predate a rotation, so that root may have been retired on purpose.
 func (r *restoredServer) checkRoot(ctx context.Context, p *localstate.Plane) error {
 	pin := r.invited.Servers.CAPin
 	client, err := r.call.Factory.AnonymousClient(p.URL(), p.RootsPEM())
@@ -99,7 +100,8 @@ func (r *restoredServer) checkRoot(ctx context.Context, p *localstate.Plane) err
 		)
 }
 
-// checkAdmin also notes the person's name.
+// checkAdmin fails unless the user is a team administrator, or a full member who accepts that risk. It also sets
+// r.from.Self.
 func (r *restoredServer) checkAdmin() error {
 	refusal := fault.New(fault.Refused, wire.CodeForbidden, "only a team administrator can bring a restored server up to date")
 	member, key := r.plane.Team().Holder(r.key.Fingerprint)
@@ -116,7 +118,8 @@ func (r *restoredServer) checkAdmin() error {
 	)
 }
 
-// settleOwnList keeps a computer that has missed a removal from letting the removed person in again.
+// settleOwnList handles machines that have a newer member list than this workstation. That list may have removed
+// someone, whom reopening the server would let back in. So it fails unless the user accepts that the change is lost.
 func (r *restoredServer) settleOwnList(ctx context.Context) error {
 	ahead := r.witnesses.Ahead
 	if len(ahead) == 0 {
@@ -130,7 +133,8 @@ func (r *restoredServer) settleOwnList(ctx context.Context) error {
 		return r.replaceLostList(ctx)
 	}
 	refusal = refusal.WithSteps(remedy.FromText(team.WithGit(r.plane.Team(), phrase.PullHint))...).AddSteps(r.passOn())
-	// fleet team merge is no remedy: it fetches the list without the team's new key, and the depot's directory then stays locked.
+	// Do not suggest fleet team merge. It would fetch the list but not the team's new key, and the directory in the
+	// depot would then be unreadable.
 	for _, limit := range r.limitsOfReplacement() {
 		refusal = refusal.AddSteps(remedy.Look(limit))
 	}
@@ -145,7 +149,8 @@ func (r *restoredServer) settleOwnList(ctx context.Context) error {
 	return refusal.AddSteps(r.accepting(riskLostChange, "only if no workstation still has that change: "+effect))
 }
 
-// limitsOfReplacement returns what the machines' reports do not show about the lost change.
+// limitsOfReplacement returns warnings about the parts of the lost change that cannot be reconstructed from the
+// machines' reports.
 func (r *restoredServer) limitsOfReplacement() (limits []string) {
 	if names := r.witnesses.Doubtful(r.plane.Team().People); len(names) > 0 {
 		limits = append(limits, "cannot tell from the machines whether the change removed "+strings.Join(names, ", ")+"; they keep their access until you run fleet team rm")
@@ -189,7 +194,8 @@ func (r *restoredServer) checkMachinesBack() error {
 		)
 }
 
-// confirmUnlisted lets a person end the tokens and keys that noteLeftovers has named, before they work again.
+// confirmUnlisted asks before reopening a server that has tokens or keys from outside the member list. They may have
+// been revoked after the backup, so the user gets a chance to revoke them again.
 func (r *restoredServer) confirmUnlisted(ctx context.Context, left team.Leftovers) error {
 	c := r.call
 	if len(left.Unlisted) == 0 || r.accepts(riskOldAccess) {

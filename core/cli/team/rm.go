@@ -34,11 +34,12 @@ type removeOptions struct {
 
 	keepReleases, keepSet bool
 
-	// The plane's step finds these. inDoubt means that it has left a person who could be the member.
+	// removeAtPlane sets these. "locked" names the users that it locked. inDoubt is true if it left a user unlocked who
+	// might be the removed member.
 	locked  []string
 	inDoubt bool
 
-	// left collects what the person must still do, for the end of the output. It is nil unless the output is brief.
+	// left collects what the user must still do, for the end of the output. It is nil unless the output is brief.
 	left *strings.Builder
 }
 
@@ -94,7 +95,8 @@ func runRemove(ctx context.Context, e *installenv.Env, c *factory.Call, opts *re
 	if opts.since != "" && !opts.Distrust {
 		return fault.Usagef("--since needs --distrust")
 	}
-	// Only the signer and the depot say when a version was written, and a stolen laptop can have the keys of both.
+	// A version's date comes only from its signer and the depot, and an attacker with a stolen laptop may control both.
+	// So fleet cannot tell which versions predate the theft.
 	if opts.keepReleases && opts.Distrust {
 		return fault.Usagef("cannot use --keep-releases with --distrust").WithSteps(remedy.Fix("an attacker can backdate a version; after the removal, publish each release again with new secrets"))
 	}
@@ -119,7 +121,7 @@ func runRemove(ctx context.Context, e *installenv.Env, c *factory.Call, opts *re
 		defer opts.printLeft(c.Call) // also after an interrupt, because a second run would not repeat all of it
 	}
 	wasConfined := isConfined(p.Team(), opts.Name)
-	entries, _ := p.Entries().All() // nothing may hold up a removal, and fleet names the labels that still differ
+	entries, _ := p.Entries().All() // ignore errors, which must not block a removal; fleet later reports labels that differ
 	// RemoveFromList reports the error of NextList.
 	if _, leaving, _ := opts.NextList(p.Team(), time.Now()); len(leaving) > 0 && !opts.Distrust {
 		releasecmd.RecordVerdicts(ctx, c, opts.Sync.OrOrder.SignKey, leaving...)
@@ -144,7 +146,7 @@ func runRemove(ctx context.Context, e *installenv.Env, c *factory.Call, opts *re
 	keepErr := opts.keepGood(ctx, c, work, keys)
 	remaining, reportErr := opts.awaitRemains(ctx, c, p)
 	opts.noteRemains(c.Call, remaining)
-	if workErr != nil && planeErr == nil { // no failure, because a machine refuses such work once it has the list
+	if workErr != nil && planeErr == nil { // only warn, because machines refuse that work once they have the new member list
 		opts.toDo(c.Call).Notef("fleet: warning: cannot find or cancel all of %s's work; you can run this command again: %s", opts.Name, fault.Of(workErr).Msg)
 	}
 	if !wasConfined {
@@ -153,7 +155,7 @@ func runRemove(ctx context.Context, e *installenv.Env, c *factory.Call, opts *re
 	noteLeft(c.Call, p.Team(), opts, wasConfined)
 	var waits *command.Exit
 	if errors.As(syncErr, &waits) && waits.Status == fault.NotYet && reportErr == nil {
-		syncErr = nil // the remains say whether the removal needs the machines that are away
+		syncErr = nil // "remaining" decides whether the offline machines matter
 	}
 	switch {
 	case fault.CodeOf(planeErr) == wire.CodeForbidden:
@@ -190,18 +192,22 @@ func (r *removeOptions) explainRefusedSince(err error) error {
 		AddSteps(remedy.Remove("without --since", words...).Destroying("that member's access"))
 }
 
-// disconnectScript ends the SSH logins to the agent's account, which the team's keys share. It spares personal accounts, for
-// which the gateway asks sudo again. The title of a connection gets "@" with its first session. fleet's sessions survive that.
+// disconnectScript kills the SSH logins to the agent's account, which all the team's keys share. It leaves personal
+// accounts alone, because the gateway checks sudo again for those.
+//
+// sshd adds "@" to a connection's process title once it has a session, so the pattern matches both forms. fleet's own
+// sessions survive the disconnect.
 const disconnectScript = `pkill -f "^sshd.*: $(id -un)(@| *$)"; [ $? -le 1 ]`
 
-// noteSudo says that a removal does not end a person's own logins on servers with root's agent.
+// noteSudo reminds the administrator that a removal does not revoke the member's personal accounts on servers where the
+// agent runs as root.
 func (r *removeOptions) noteSudo(c *command.Call, p *localstate.Plane) {
 	if slices.ContainsFunc(planeops.KnownLinks(p), localstate.Link.Sudo) {
 		r.toDo(c).Notef("Remove %s's accounts or sudo rules on the servers. Until then, %[1]s may still have root access there, including through fleet exec.", r.Name)
 	}
 }
 
-// isConfined reports whether a member has keys, and none of them may run everything.
+// isConfined reports whether the member has keys, and all of them are limited to specific work.
 func isConfined(v *teamdir.View, name string) bool {
 	confined := false
 	for _, key := range v.List.Keys() {

@@ -14,8 +14,8 @@ import (
 	"fleet.example/fleet/core/workstation/teamdir"
 )
 
-// At a terminal, a removal prints what has ended, and then one list of what is left to do. It fits the screen by
-// counting and folding machines. It never leaves out a failure, or a step that a person must take.
+// On a terminal, fleet team rm prints what it revoked, followed by one list of what is left to do. To fit the screen,
+// it counts machines or folds their names. It never omits a failure or a step that the user must take.
 
 func wantsBrief(c *command.Call) bool {
 	return command.IsTerminal(c.Stdout) && command.IsTerminal(c.Stderr) && !c.WantsJSON() && !cmdflags.GlobalsOf(c).Verbose
@@ -23,7 +23,8 @@ func wantsBrief(c *command.Call) bool {
 
 func (r *removeOptions) isBrief() bool { return r.left != nil }
 
-// toDo returns the call whose notes say what the person must still do. An indented note continues the one before it.
+// toDo returns a call whose messages go to the "Left to do" list in brief output. An indented message continues the
+// previous item.
 func (r *removeOptions) toDo(c *command.Call) *command.Call {
 	if !r.isBrief() {
 		return c
@@ -63,7 +64,7 @@ type machineNotes struct {
 	names   []string
 }
 
-// perMachine returns notes whose caller must call flush.
+// perMachine returns a machineNotes for this format. The caller must call its flush method.
 func (r *removeOptions) perMachine(c *command.Call, format string) *machineNotes {
 	return &machineNotes{call: c, format: format, isBrief: r.isBrief()}
 }
@@ -93,7 +94,8 @@ func shortNames(names []string) []string {
 	return []string{phrase.Count(len(names), "machine", "machines") + ", which fleet team status lists"}
 }
 
-// noteRemains is like printRemains. In brief output, all keys share one note about the machines that lack the list.
+// noteRemains is like printRemains. In brief output, it prints one message for all keys, naming the machines that have
+// not confirmed the new member list.
 func (r *removeOptions) noteRemains(c *command.Call, remains team.Remains) {
 	c = r.toDo(c)
 	if !r.isBrief() {
@@ -158,13 +160,13 @@ func (r *removeOptions) noteWorkBriefly(c *command.Call, work leftWork) {
 		if len(orders) == 1 {
 			name = orders[0]
 		}
-		// The person learns of this at once too, because the rest of the removal can take a minute.
+		// Also print this immediately, because the rest of the removal can take a minute.
 		c.Notef("%s's work is still running on %s: %s", r.Name, phrase.Count(len(orders), "machine", "machines"), name)
 		r.toDo(c).Notef("Stop %s's running work: fleet order cancel --running %s", r.Name, command.Quote(name))
 	}
 }
 
-// noteHeldBriefly says how the releases with the member's work can go on.
+// noteHeldBriefly tells the user how to resume the releases that are held because the removed member wrote them.
 func (r *removeOptions) noteHeldBriefly(c *command.Call, releases []string) {
 	if len(releases) == 0 {
 		return
@@ -181,7 +183,7 @@ func (r *removeOptions) noteHeldBriefly(c *command.Call, releases []string) {
 	}
 }
 
-// noteLeftBriefly says what fleet cannot end.
+// noteLeftBriefly lists the access that fleet cannot revoke, and that the user must handle manually.
 func (r *removeOptions) noteLeftBriefly(c *command.Call, v *teamdir.View, wasConfined bool) {
 	c = r.toDo(c)
 	if commit := strings.TrimSpace(commitFirst(v)); commit != "" {

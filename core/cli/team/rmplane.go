@@ -19,8 +19,9 @@ import (
 	"fleet.example/fleet/core/workstation/team"
 )
 
-// removeAtPlane locks the person, or removes the keys and all that they added. With a whole member, it also ends a job's token,
-// and a person's invitation and unused admissions.
+// removeAtPlane revokes the member's access at the plane. It locks the member's user, or removes just the removed keys
+// and any keys that they added. When a whole member is removed, it also revokes a job's token, an open invitation and
+// unused admissions.
 func (r *removeOptions) removeAtPlane(ctx context.Context, c *factory.Call, p *localstate.Plane) error {
 	_, client, err := c.Factory.Connect()
 	if err != nil {
@@ -48,8 +49,8 @@ func (r *removeOptions) removeAtPlane(ctx context.Context, c *factory.Call, p *l
 	return r.endJobToken(ctx, c.Call, client, persons.Persons)
 }
 
-// endJobToken ends the token that a colleague has made for a job, and has named after it. A token with the name of a full
-// member may serve something else, so the remains only name it.
+// endJobToken revokes the token that a colleague created for a removed job and named after it. It leaves a token that
+// is named after a full member, because that token may serve another purpose; findRemains reports it instead.
 func (r *removeOptions) endJobToken(ctx context.Context, c *command.Call, client *planeclient.Client, persons []wire.Person) error {
 	isLockedJob := func(p wire.Person) bool { return slices.Contains(r.locked, p.Name) && p.Role == wire.RoleLimited }
 	hasToken := func(p wire.Person) bool {
@@ -61,7 +62,8 @@ func (r *removeOptions) endJobToken(ctx context.Context, c *command.Call, client
 	return nil
 }
 
-// endWithoutPerson ends the invitation and the token with the name of a member who has never logged in.
+// endWithoutPerson handles a member who never logged in. It revokes the invitation and the token that have the member's
+// name.
 func (r *removeOptions) endWithoutPerson(ctx context.Context, c *command.Call, client *planeclient.Client, invitations []wire.Invitation) error {
 	isInvited := slices.ContainsFunc(invitations, func(i wire.Invitation) bool { return i.Name == r.Name })
 	if isInvited {
@@ -80,7 +82,8 @@ func (r *removeOptions) endWithoutPerson(ctx context.Context, c *command.Call, c
 	return nil
 }
 
-// lockOut ends a person's logins, tokens, waiting orders and unused admissions.
+// lockOut locks a user at the plane, which revokes their logins, tokens and waiting orders. It then deletes their
+// unused admissions.
 func (r *removeOptions) lockOut(ctx context.Context, c *command.Call, p *localstate.Plane, client *planeclient.Client, person wire.Person) error {
 	did, err := client.LockPerson(ctx, person.Name)
 	if err != nil {
@@ -98,7 +101,8 @@ func (r *removeOptions) lockOut(ctx context.Context, c *command.Call, p *localst
 	return r.withdrawAdmissions(ctx, c, p, client, person.Name)
 }
 
-// removeKeys takes the removed keys from a person who stays, and names what that person keeps.
+// removeKeys deletes the removed keys from a plane user who is not being locked, and reports the access that this user
+// still has.
 func (r *removeOptions) removeKeys(ctx context.Context, c *command.Call, p *localstate.Plane, client *planeclient.Client, person wire.Person) error {
 	former := r.FormerKeys(p.Team())
 	keys := slices.DeleteFunc(slices.Clone(person.Keys), func(key wire.PersonKey) bool { return !team.GoesWith(p.Team(), key, former...) })
@@ -131,8 +135,8 @@ func endToken(ctx context.Context, c *command.Call, client *planeclient.Client, 
 	return err
 }
 
-// withdrawAdmissions deletes the person's machines that have not joined. The person must be locked, so that no further
-// one appears.
+// withdrawAdmissions deletes the user's machines that were admitted but have not joined. Lock the user first, so that
+// they cannot admit more.
 func (r *removeOptions) withdrawAdmissions(ctx context.Context, c *command.Call, p *localstate.Plane, client *planeclient.Client, person string) error {
 	var unused []wire.Machine
 	_, err := client.EachMachine(ctx, wire.MachineFilter{Owner: person, Presence: wire.Never}, func(m wire.Machine, _ int) error {
@@ -155,14 +159,16 @@ func (r *removeOptions) withdrawAdmissions(ctx context.Context, c *command.Call,
 			return err
 		}
 	}
-	// Save at once, because the removal waits for each machine that the directory has.
+	// Save the deletions now. Otherwise the removal would wait for these machines to confirm it, because they are still
+	// in the directory.
 	text := *c
 	text.JSON = false
 	text.JSONLines = false
 	return team.Save(ctx, factory.TeamSession(factory.CallOf(&text), p, r.Sync.OrOrder.SignKey))
 }
 
-// restoreLabels takes back at the plane the changes of labels that the removal has dropped from these entries.
+// restoreLabels resets labels at the plane after --since discarded label changes from the team's entries. "before"
+// holds the entries from before the removal.
 func (r *removeOptions) restoreLabels(ctx context.Context, c *factory.Call, p *localstate.Plane, before []localstate.TeamEntry) {
 	_, client, connectErr := c.Factory.Connect()
 	restored := r.perMachine(c.Call, "restored the previous labels of %s at the plane")
@@ -191,8 +197,8 @@ func (r *removeOptions) restoreLabels(ctx context.Context, c *factory.Call, p *l
 // reportsWithin is how long fleet waits for the reports of machines that have just changed their signers.
 const reportsWithin = 20 * time.Second
 
-// awaitRemains returns where the removed keys are still accepted. A machine reports its signers some seconds after their
-// change, so it waits for those that r.Sync has just given the list.
+// awaitRemains returns where the removed keys are still accepted. Machines report their signers a few seconds after a
+// change, so it first waits for reports from those that just received the member list.
 func (r *removeOptions) awaitRemains(ctx context.Context, c *factory.Call, p *localstate.Plane) (team.Remains, error) {
 	return r.awaitReports(ctx, func() (team.Remains, error) { return findRemains(ctx, c, p) })
 }
@@ -201,7 +207,7 @@ func (r *removeOptions) awaitReports(ctx context.Context, find func() (team.Rema
 	end := time.Now().Add(reportsWithin)
 	for {
 		remains, err := find()
-		if r.Since.IsZero() { // otherwise the list can also have removed the people whom a thief had added
+		if r.Since.IsZero() { // otherwise the list can also have removed the users whom a thief had added
 			remains.FormerKeys = slices.DeleteFunc(remains.FormerKeys, func(key team.FormerKey) bool { return key.Person != r.Name })
 		}
 		if err != nil || !r.expectsReport(remains) || time.Now().After(end) || !backoff.Sleep(ctx, 500*time.Millisecond) {
@@ -210,8 +216,11 @@ func (r *removeOptions) awaitReports(ctx context.Context, find func() (team.Rema
 	}
 }
 
-// expectsReport reports whether the next report of a machine can shorten the remains. An agent reports the list that
-// an order brings before that order changes authorized_keys. A sync fails if the key stays there.
+// expectsReport reports whether it is worth waiting, because a machine that just received the member list has not
+// confirmed the removal yet.
+//
+// That includes a key that is still in authorized_keys. The agent reports the new list before the order edits that
+// file, and the sync would have failed if the key had stayed.
 func (r *removeOptions) expectsReport(remains team.Remains) bool {
 	canConfirm := func(machine string) bool {
 		return r.Sync.hasGiven(machine) && !slices.Contains(remains.OlderAgents, machine)

@@ -21,7 +21,7 @@ import (
 	"fleet.example/fleet/core/workstation/team"
 )
 
-// leftWork is what the removed keys have written, and machines still have or await.
+// leftWork holds the release versions and the waiting or running orders that the removed keys wrote.
 type leftWork struct {
 	versions         []history.Authored
 	waiting, running []wire.OrderRecord
@@ -49,7 +49,8 @@ func (r *removeOptions) endWork(ctx context.Context, c *factory.Call, keys []str
 	return work, errors.Join(ordersErr, versionsErr, cancelErr, err)
 }
 
-// findOrders goes by the team's records. For an order without one, it goes by the locked persons.
+// findOrders finds the unfinished orders whose command one of "keys" wrote, according to the team's records. A running
+// order without a record counts if one of "persons" submitted it.
 func (w *leftWork) findOrders(ctx context.Context, client *batchcmd.Client, keys, persons []string) error {
 	records := client.TeamRecords(client.Depot)
 	for _, state := range []string{wire.OrderWaiting, wire.OrderClaimed, wire.OrderRunning} {
@@ -85,8 +86,8 @@ func (w *leftWork) findVersions(ctx context.Context, client *batchcmd.Client, ke
 	return nil
 }
 
-// cancelWaiting leaves in w.waiting only the orders that it has cancelled. It cancels no whole batch, because that would
-// leave a version undecided.
+// cancelWaiting cancels the orders in w.waiting, and moves any that have just started to w.running. It cancels them one
+// by one, because cancelling a whole batch would leave it undecided whether a release version is good.
 func (w *leftWork) cancelWaiting(ctx context.Context, client *batchcmd.Client) error {
 	orders := w.waiting
 	w.waiting = nil
@@ -139,7 +140,8 @@ func noteOlderAgents(ctx context.Context, c *command.Call, client *batchcmd.Clie
 	return err
 }
 
-// keepGood makes the administrator the author of the good versions, if she has asked for that or agrees at a terminal.
+// keepGood re-signs the removed member's good release versions with the administrator as their author, if she passed
+// --keep-releases or agrees at a prompt.
 func (r *removeOptions) keepGood(ctx context.Context, c *factory.Call, work leftWork, keys []string) (err error) {
 	var good []string
 	for _, v := range work.versions {
@@ -183,7 +185,7 @@ func (r *removeOptions) keepGood(ctx context.Context, c *factory.Call, work left
 	return nil
 }
 
-// keepVersions returns the versions that still rely on the keys afterwards.
+// keepVersions re-signs the good versions that "keys" wrote, and returns the versions that still depend on those keys.
 func (r *removeOptions) keepVersions(ctx context.Context, c *factory.Call, keys []string) ([]history.Authored, error) {
 	client, err := batchcmd.Open(c, reach.OverLinks(), r.Sync.OrOrder.SignKey)
 	if err != nil {

@@ -98,7 +98,7 @@ func (opts *saveOptions) confirmRemovals(ctx context.Context, c *command.Call) (
 	return false, nil
 }
 
-// learnAdmitted opens the addresses of the machines that were admitted in advance, and have joined since.
+// learnAdmitted fetches the encryption keys of the machines that were admitted in advance and have since joined.
 func learnAdmitted(ctx context.Context, c *factory.Call, p *localstate.Plane) {
 	ids := p.Admissions().Admitted()
 	if len(ids) == 0 {

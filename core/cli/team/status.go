@@ -42,20 +42,22 @@ type teamDoc struct {
 	Dir    string `json:"dir"`
 	Plane  string `json:"plane"`
 	List   int64  `json:"list"`
-	// Admin is the value of --team-admin for a new computer.
+	// Admin is the value of --team-admin for a new workstation.
 	Admin string `json:"admin"`
-	// Pin is the value of --team-pin, and Fork has the other sides of a fork. A team without a chain has neither.
+	// Pin is the value for --team-pin, and Fork lists the other branches if the member list has forked. A team without
+	// a chain has neither.
 	Pin      teamlist.Digest  `json:"pin,omitempty"`
 	Fork     []teamdir.Side   `json:"fork,omitempty"`
 	People   []teamdir.Person `json:"people"`
 	Machines int              `json:"machines"`
 	Ignored  []string         `json:"ignored,omitempty"`
 	Unsaved  int              `json:"unsaved"`
-	// InDepot is true if the depot keeps the directory. Unstored then counts this computer's files that it lacks.
+	// InDepot is true if the depot distributes the directory. Unstored then counts the files that this workstation has
+	// not uploaded yet.
 	InDepot     bool     `json:"in_depot,omitempty"`
 	Unstored    int      `json:"unstored,omitempty"`
 	Unconfirmed []string `json:"unconfirmed,omitempty"` // the machines whose link waits for fleet team allow
-	OwnNames    []string `json:"own_names,omitempty"`   // the machines whose names no person has confirmed
+	OwnNames    []string `json:"own_names,omitempty"`   // the machines whose names no user has confirmed
 	// Access is set only by fleet team status.
 	Access []team.Access `json:"access,omitempty"`
 	team.Remains
@@ -92,7 +94,7 @@ func describeTeam(c *factory.Call, p *localstate.Plane) (teamDoc, error) {
 	return doc, err
 }
 
-// printTeam prints the result of a command that has changed the team. "next" says what the person does next, or is "".
+// printTeam prints the result of a command that has changed the team. "next" says what the user does next, or is "".
 func printTeam(c *factory.Call, p *localstate.Plane, next string) error {
 	if err := storeOrGoOn(c.Context(), c, p); err != nil {
 		return err

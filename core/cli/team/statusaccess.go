@@ -17,7 +17,8 @@ import (
 	"fleet.example/fleet/core/workstation/team"
 )
 
-// listAccess compares the list with the plane. Without the plane's answers, it has only the list.
+// listAccess returns who has access, according to the member list and the plane. If the plane does not respond, it uses
+// only the member list.
 func listAccess(ctx context.Context, c *factory.Call, p *localstate.Plane) ([]team.Access, error) {
 	machines, err := c.Factory.Dirs.TeamMachines(p.Team())
 	if err != nil {
@@ -87,7 +88,7 @@ func untilCell(a team.Access) string {
 	return "ended " + end
 }
 
-// printGaps says where a key of the list has less or more than it should.
+// printGaps reports where a member's key has less or more access than intended.
 func printGaps(out *command.Text, a team.Access) {
 	if len(a.Lacking) > 0 {
 		out.Printf("these machines now match %s, but do not have %s's key: %s; to add them, run: %s\n", a.Selector, a.Name, foldNames(a.Lacking),

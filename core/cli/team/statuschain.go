@@ -53,7 +53,7 @@ func printChain(c *factory.Call, v *teamdir.View, isLimited bool) {
 	}
 }
 
-// printDisputes says where the plane and the entries disagree.
+// printDisputes reports the machines and labels that differ between the plane and the team's entries.
 func printDisputes(c *command.Call, found team.Remains) {
 	if len(found.LabelDisputes)+len(found.NotAtPlane) > 0 {
 		c.Stdout.Printf("The plane and the team's entries differ; %s.\n", phrase.PullHint)

@@ -17,7 +17,8 @@ import (
 	"fleet.example/fleet/core/workstation/team"
 )
 
-// maxSteps is half of the bytes that the plane keeps for one person, so that steps leave room for the orders of the sync.
+// maxSteps limits the total size, in bytes, of the orders that deliver old member lists to machines that are far
+// behind. It is half of the plane's quota for one user, which leaves room for the sync's own orders.
 const maxSteps = 256 << 20
 
 func takesSteps(agent wire.MachineAgent) bool {
@@ -31,8 +32,9 @@ func (s *syncRun) reportedList(machine string) teamlist.Digest {
 	return ""
 }
 
-// PrepareOrders gives each machine only the lists after its last report, if the chain is long. It leaves the steps for
-// those that are far behind. A failure is only a note, because the other machines must still get the list.
+// PrepareOrders handles a chain of member lists that is too long for one order. Each machine gets only the lists after
+// the one that it last reported, and a machine that is far behind first gets them in extra orders ("steps"). Failing to
+// queue a step only prints a message, because the other machines must still get the list.
 func (s *syncRun) PrepareOrders(ctx context.Context, client *batchcmd.Client, jobs []batch.Job) []batch.Job {
 	jobs = s.splitTakeOvers(jobs)
 	if s.FitsOrder() {
@@ -40,7 +42,7 @@ func (s *syncRun) PrepareOrders(ctx context.Context, client *batchcmd.Client, jo
 	}
 	plan := s.planOrders(jobs)
 	for _, round := range plan.rounds {
-		if err := submitJobs(ctx, client, wire.NewOrderID(), round); err != nil { // a step is not a sync, and makes up for no failure
+		if err := submitJobs(ctx, client, wire.NewOrderID(), round); err != nil { // not a sync ID, so that a step does not count as resolving a failed sync
 			s.call.Notef("fleet: cannot queue the earlier member lists for a machine that is far behind: %s", fault.Of(err).Msg)
 		}
 	}
@@ -98,7 +100,8 @@ func (s *syncRun) planOrders(jobs []batch.Job) (plan orderPlan) {
 	return plan
 }
 
-// planFrom adapts a job to machines that hold the list "known", and adds their steps to the plan.
+// planFrom adapts a job for machines that have the member list "known". If the missing lists do not fit in the order,
+// it adds extra orders for them to the plan.
 func (s *syncRun) planFrom(known teamlist.Digest, job *batch.Job, plan *orderPlan) {
 	text, needsSteps := s.OrderTextFrom(known)
 	job.Work.Argv = s.orderWith(text).Argv
@@ -123,8 +126,9 @@ func (s *syncRun) planFrom(known teamlist.Digest, job *batch.Job, plan *orderPla
 	}
 }
 
-// stepJob returns orders that do nothing but bring a step. They are repairs like the order of the sync, so that they stay
-// before it. They replace the steps of an earlier sync, which would fill the queue of a machine that sleeps.
+// stepJob returns no-op orders that only carry one piece of the chain of member lists. They are repairs, like the
+// sync's own order, so that it does not overtake them. They replace the same steps from an earlier sync, which would
+// otherwise pile up for a sleeping machine.
 func stepJob(index int, step teamlist.Update, machines []lookup.Machine) batch.Job {
 	work := agentmaint.ShellOrder(":").Work
 	work.InTurn = false

@@ -42,9 +42,10 @@ type syncOptions struct {
 	Yes               bool
 	OrOrder           agentmaint.Options
 
-	// takeOverOnly has the names, by ID, of the machines that are taken over without TakeOver.
+	// takeOverOnly holds the names, by ID, of the machines to treat as if --take-over were given.
 	takeOverOnly map[string]string
-	// agreed skips the preview. It rests on the last reports, which can be older than the change before this one.
+	// agreed skips the preview and the prompt, because the user has already confirmed the change. The preview could
+	// also mislead here, since the machines' last reports may predate the previous change.
 	agreed bool
 	given  sync.Map // its keys are the names of the machines that have taken the list
 }
@@ -69,7 +70,7 @@ func (opts *syncOptions) noteGiven(m lookup.Machine) {
 // syncSpec says how fleet team sync selects machines.
 var syncSpec = fanout.Spec{Does: "give it the team's list", AllByDefault: true}
 
-// RunOnAll is the last step of a command that the person has already agreed to.
+// RunOnAll is the last step of a command that the user has already agreed to.
 func (opts *syncOptions) RunOnAll(ctx context.Context, e *installenv.Env, p *localstate.Plane) error {
 	opts.agreed = true
 	return opts.Run(ctx, e, p, syncSpec.List())
@@ -103,13 +104,14 @@ func (opts *syncOptions) Run(ctx context.Context, e *installenv.Env, p *localsta
 	return err
 }
 
-// leavesOutAddition reports whether this computer has a list or a key that the machines do not get in this run.
+// leavesOutAddition reports whether this run holds back a new member list or key because it has not been uploaded to
+// the depot yet.
 func (s *syncRun) leavesOutAddition() bool {
 	all, _ := s.plane.Lists().InForce() // newRun has reported the error
 	return all != nil && (all.Head.Digest != s.InForce.Head.Digest || len(all.Keys) != len(s.InForce.Keys))
 }
 
-// noteUnstored says what a change that the depot lacks means for the machines and the colleagues.
+// noteUnstored explains what it means for machines and colleagues that a change has not reached the depot yet.
 func (s *syncRun) noteUnstored() {
 	if !s.begun || !s.plane.Team().Mode().InDepot() {
 		return
@@ -142,7 +144,8 @@ func (opts *syncOptions) newRun(c *factory.Call, p *localstate.Plane) (*syncRun,
 	return s, nil
 }
 
-// withoutPlane gives the list to the selected machines that have a link. It prints their results.
+// withoutPlane sends the member list over SSH to the selected machines that have a link, and prints the results. It is
+// the fallback when the plane is unreachable.
 func (s *syncRun) withoutPlane(ctx context.Context) {
 	selection := s.selection
 	var machines []lookup.Machine
@@ -166,7 +169,8 @@ func (s *syncRun) withoutPlane(ctx context.Context) {
 	}
 }
 
-// sendToDepot does nothing unless the team has a built-in depot. A bucket knows no SSH keys.
+// sendToDepot sends the member list to the team's built-in depot, which uses it to decide whose SSH keys to accept. It
+// does nothing for an S3 bucket.
 func (s *syncRun) sendToDepot(ctx context.Context) error {
 	client := team.BuiltInDepot(s.call.Factory.DepotClient, s.plane.Team())
 	if client == nil {
@@ -199,8 +203,9 @@ func (s *syncRun) sendToDepot(ctx context.Context) error {
 	return nil
 }
 
-// needsBareList reports whether the depot must get a list without the files that belong to it. Colleagues cannot read the
-// directory until the files follow, so this is a last resort to revoke a key at a depot that refuses the files.
+// needsBareList reports whether to send the depot the member list on its own, without the files that accompany it.
+// Colleagues cannot read the directory until those files follow. So this is a last resort, to revoke a key at a depot
+// that refuses the files.
 func (s *syncRun) needsBareList(ctx context.Context, client *depot.BuiltIn) (bool, error) {
 	state, err := client.TeamState(ctx, s.List.Team)
 	switch {
@@ -216,8 +221,9 @@ func (s *syncRun) needsBareList(ctx context.Context, client *depot.BuiltIn) (boo
 	return false, fault.New(fault.Refused, "team_list_older", "it has a different member list, and this workstation has no list to replace it with").WithSteps(remedy.Look("for details", "team", "status"))
 }
 
-// syncRun is one run of fleet team sync, and implements all interfaces of agentmaint.Change. It sends the list also to machines
-// that report no difference, because the reports come from the plane.
+// syncRun is one run of fleet team sync. It implements agentmaint.Change and all its optional interfaces. It sends the
+// member list even to machines that appear to be up to date, because their reports come from the plane, which could
+// lie.
 type syncRun struct {
 	opts      *syncOptions
 	call      *factory.Call
@@ -227,10 +233,10 @@ type syncRun struct {
 	team.Delivery
 	agents    map[string]wire.MachineAgent // by ID
 	hadLogins bool                         // the team's setting, before --authorized-keys
-	names     map[string]string            // of people, by fingerprint
+	names     map[string]string            // of users, by fingerprint
 	number    string
 	reports   map[string]wire.MachineSigners
-	begun     bool // the person has confirmed the change
+	begun     bool // the user has confirmed the change
 	depotErr  error
 }
 
@@ -290,7 +296,7 @@ func (s *syncRun) args() []string {
 
 func (s *syncRun) takesOver(m lookup.Machine) bool { return s.opts.takeOverOnly[m.ID] != "" }
 
-// forMachine returns the run with the list that one machine gets.
+// forMachine returns a copy of the run for one machine, with TakeOver set if that machine needs it.
 func (s *syncRun) forMachine(m lookup.Machine) *syncRun {
 	one := *s
 	one.List.TakeOver = s.List.TakeOver || s.takesOver(m)
@@ -329,8 +335,8 @@ func (s *syncRun) overLink(ctx context.Context, link localstate.Link) (fanout.Ou
 	return fanout.Outcome{Words: cmp.Or(changes, "unchanged")}, err
 }
 
-// listOnMachine returns the list that a machine holds, if the chain is too long to send it whole. An older agent cannot
-// say it, but can go on from its last report if the later lists fit into one text.
+// listOnMachine asks a machine which member list it has, if the chain is too long to send whole. An older agent cannot
+// answer, so it falls back to the machine's last report, provided that the missing lists fit in one message.
 func (s *syncRun) listOnMachine(ctx context.Context, link localstate.Link) (teamlist.Digest, error) {
 	if !s.IsLong() {
 		return "", nil
@@ -344,8 +350,8 @@ func (s *syncRun) listOnMachine(ctx context.Context, link localstate.Link) (team
 	return teamlist.Digest(bytes.TrimSpace(out)), err
 }
 
-// Finish notes the machines whose orders have succeeded. They only decide how long a removal waits for reports, so a
-// plane that does not answer is no error.
+// Finish records the machines whose orders succeeded. That only affects how long a removal waits for their reports, so
+// it ignores errors from the plane.
 func (s *syncRun) Finish(ctx context.Context, client *batch.Client, ordered []batch.Member) error {
 	machines := map[string]lookup.Machine{}
 	var filter wire.OrderFilter
@@ -367,7 +373,8 @@ func (s *syncRun) Finish(ctx context.Context, client *batch.Client, ordered []ba
 	return nil
 }
 
-// overSSHWithOlderAgent adds and removes what an agent without teams can. It fails if that is not everything.
+// overSSHWithOlderAgent updates an agent that predates teams, by adding and removing signers one by one. It returns an
+// error if that cannot express the whole member list.
 func (s *syncRun) overSSHWithOlderAgent(ctx context.Context, link localstate.Link) (fanout.Outcome, error) {
 	add := func(keys []byte) error {
 		_, err := s.installer.Agentd(ctx, link, keys, "signers", "add")
@@ -391,7 +398,8 @@ func (s *syncRun) overSSHWithOlderAgent(ctx context.Context, link localstate.Lin
 
 const maxWord = 64 << 10 // Linux limits one argument to 128 KiB
 
-// AsOrder returns a repair where the agent allows it, so that it need not wait for the orders that a former key has signed.
+// AsOrder returns the order that delivers the member list. If the agent supports it, the order is a repair, so that it
+// does not wait behind orders signed with a removed key.
 func (s *syncRun) AsOrder(agent wire.MachineAgent) (agentmaint.Order, error) {
 	order := s.orderWith(s.OrderText(takesSteps(agent)))
 	order.Repair = agentmaint.IsNewAgent(agent)

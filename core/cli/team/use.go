@@ -67,7 +67,8 @@ func (opts *useOptions) run(ctx context.Context, c *factory.Call) error {
 		return err
 	}
 	if invited.Directory != nil {
-		// Older invitations do not name their key, and the depot has yet to give the directory.
+		// The directory is not downloaded yet, so pick the key by the invitation. An older invitation names no key, and
+		// then any key will do.
 		opts.chooseLoginKey(c.Call, func(fingerprint string) bool {
 			return len(invited.SSHKeys) == 0 || slices.Contains(invited.SSHKeys, fingerprint)
 		})
@@ -123,7 +124,8 @@ func (opts *useOptions) run(ctx context.Context, c *factory.Call) error {
 	return printTeam(c, p, next)
 }
 
-// chooseLoginKey takes the first key of -i that can sign and fits, unless --key names one.
+// chooseLoginKey logs in with the first -i key that can sign and for which "fits" returns true. It does nothing if
+// --key was given.
 func (opts *useOptions) chooseLoginKey(c *command.Call, fits func(fingerprint string) bool) {
 	for _, file := range opts.ssh.Identities {
 		if opts.login.KeyFile != "" {
@@ -140,7 +142,7 @@ func (opts *useOptions) chooseLoginKey(c *command.Call, fits func(fingerprint st
 	}
 }
 
-// openPlane returns the team's plane. It logs the person in, unless there is a session or a token.
+// openPlane returns the team's plane. It logs the user in, unless there is a session or a token.
 func (opts *useOptions) openPlane(ctx context.Context, c *factory.Call, v *teamdir.View) (*localstate.Plane, error) {
 	f := c.Factory
 	selection, err := f.Selection().OrTeam(f.Dirs, v)
@@ -173,7 +175,7 @@ func (opts *useOptions) openPlane(ctx context.Context, c *factory.Call, v *teamd
 	return c.Factory.Dirs.OpenPlane(p.URL())
 }
 
-// hasSession reports whether the person's session is valid. If the plane does not answer, a stored session counts.
+// hasSession reports whether the user's session is valid. If the plane does not answer, a stored session counts.
 func hasSession(ctx context.Context, c *factory.Call, p *localstate.Plane) bool {
 	token, err := p.Login().Session()
 	if err != nil {

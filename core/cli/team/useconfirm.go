@@ -15,8 +15,8 @@ import (
 	"fleet.example/fleet/core/workstation/teamdir"
 )
 
-// confirmTeam reads a directory, and has the person confirm its team if it is new to this computer. "invited" is the pin in the
-// person's invitation, or "".
+// confirmTeam reads a directory, and has the user confirm its team if it is new to this workstation. "invited" is the pin in the
+// user's invitation, or "".
 func confirmTeam(ctx context.Context, c *factory.Call, dir string, invited teamlist.Digest) (*teamdir.View, error) {
 	g := cmdflags.GlobalsOf(c.Call)
 	admin := strings.TrimSuffix(g.TeamAdmin, "=")

@@ -13,8 +13,8 @@ import (
 	"fleet.example/fleet/core/workstation/localstate"
 )
 
-// trustLinks confirms the host keys of the links whose routes have no pin. It replaces no pin. It takes one host at a time,
-// because a person may have to answer.
+// trustLinks confirms and pins the host key of every link that has no pin yet. It never replaces a pin. It handles one
+// host at a time, because it may need to prompt.
 func (opts *trustOptions) trustLinks(ctx context.Context, e *installenv.Env, c *factory.Call) error {
 	by, err := opts.destination.Confirmation(c.Call)
 	if err != nil {
@@ -54,7 +54,8 @@ func (opts *trustOptions) trustLinks(ctx context.Context, e *installenv.Env, c *
 	return nil
 }
 
-// trustLink also reports whether the team lacks the route.
+// trustLink pins one link's host key if it has no pin. It reports whether the route is new to the team, that is,
+// whether the team has no pin for it.
 func trustLink(ctx context.Context, e *installenv.Env, l localstate.Link, by ssh.Confirmation) (isNew bool, _ error) {
 	flags, err := sshconfig.FlagsOf(l.SSHArgs)
 	if err != nil {
@@ -76,7 +77,8 @@ func trustLink(ctx context.Context, e *installenv.Env, l localstate.Link, by ssh
 	return len(shared) == 0, err
 }
 
-// shareRoutes gives the team the present routes of links. Colleagues would otherwise keep using the old jump host.
+// shareRoutes offers to share the current routes of these links with the team. Colleagues would otherwise keep using
+// the old jump host.
 func shareRoutes(ctx context.Context, c *command.Call, p *localstate.Plane, links []localstate.Link) error {
 	if p.Team() == nil || len(links) == 0 {
 		return nil

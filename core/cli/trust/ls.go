@@ -14,7 +14,7 @@ func listCommand(b installenv.Build) *command.Command {
 	return &command.Command{
 		Name:    "ls",
 		Summary: "list the pinned host keys",
-		// A released version accepts the hidden flags and ignores them, so they must not become errors.
+		// Older versions accepted and ignored the hidden flags, so they must not become errors.
 		Flags: command.ListFlags().With(new(installenv.Destination).Flags().Hidden()...),
 		Run:   factory.Run(installenv.With(b, runList)),
 	}

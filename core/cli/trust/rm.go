@@ -32,7 +32,7 @@ different key, fleet removes only yours, and the team's pin applies from then on
 		Min:        1,
 		Max:        1,
 		Positional: []*string{&opts.host},
-		// A released version accepts the hidden flags and ignores them, so they must not become errors.
+		// Older versions accepted and ignored the hidden flags, so they must not become errors.
 		Flags: slices.Concat(command.JSONFlags(false), opts.destination.SSHFlags(), opts.destination.ConfirmFlags().Hidden()),
 		Run:   factory.Run(installenv.With(b, opts.run)),
 	}
@@ -59,7 +59,7 @@ func (opts *removeOptions) run(ctx context.Context, e *installenv.Env, c *factor
 	return removePin(ctx, e, place)
 }
 
-// removePin removes the person's pin. It fails if a team's pin keeps the same key trusted.
+// removePin removes the user's pin. It fails if a team's pin keeps the same key trusted.
 func removePin(ctx context.Context, e *installenv.Env, place hostkey.Server) error {
 	p, planeErr := e.Call.Factory.Plane() // this also brings the team's pins up to date
 	own, ownErr := e.Pins.OwnPins(place)

@@ -101,7 +101,7 @@ func trustHost(ctx context.Context, e *installenv.Env, h factory.HostArgument, b
 	if e.Call.Interactive() && !e.Call.WantsJSON() {
 		connector.Ask = installenv.AskHostKey(e.Call.Call)
 	}
-	// Ignore any existing pin for the target, because the person is about to confirm its current key. Jump hosts
+	// Ignore any existing pin for the target, because the user is about to confirm its current key. Jump hosts
 	// must still match their pins.
 	place, err := placeOf(ctx, e, h)
 	if err != nil {

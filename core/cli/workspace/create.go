@@ -147,7 +147,8 @@ func runCreate(ctx context.Context, c *factory.Call, via reach.Reach, opts creat
 	return err
 }
 
-// checkAgentKnows refuses a base that the agent would ignore, and warns of what else it may get wrong.
+// checkAgentKnows fails if the agent is too old for --base, which it would silently ignore. For other newer features,
+// it only warns.
 func checkAgentKnows(ctx context.Context, agent *reach.Agent, req *wire.WorkspaceRequest) error {
 	hasFirstLine := req.Shell == "" && (strings.HasPrefix(req.Prepare, "#!") || strings.HasPrefix(req.Cleanup, "#!"))
 	if len(req.Repos) == 0 && !hasFirstLine {

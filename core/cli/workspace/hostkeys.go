@@ -12,8 +12,8 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// knownHostKeys returns the keys that the person's known_hosts has for the SSH servers of repositories. A new machine knows
-// none of them, and nobody can answer ssh's question during a clone.
+// knownHostKeys returns the host keys of the repositories' SSH servers from the user's known_hosts. The machine needs
+// them because it may not know those servers, and nobody can answer ssh's prompt during the clone.
 func knownHostKeys(ctx context.Context, home string, repos []wire.WorkspaceRepo) (keys []wire.RepoHostKey) {
 	ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
 	defer cancel()
@@ -36,8 +36,8 @@ func knownHostKeys(ctx context.Context, home string, repos []wire.WorkspaceRepo)
 	return keys
 }
 
-// knownHostsName returns the name of a repository's server in known_hosts. It returns "" if git does not use SSH for the URL, or
-// if the name means another host on each computer.
+// knownHostsName returns the name of a repository's server in known_hosts. It returns "" if the URL does not use SSH,
+// or names localhost, which is a different host on the machine.
 func knownHostsName(repo string) string {
 	if !strings.Contains(repo, "://") {
 		login, _, hasColon := strings.Cut(repo, ":")

@@ -113,7 +113,7 @@ func explainBusy(ctx context.Context, agent *reach.Agent, workspace string, err 
 	return fault.Of(err).WithHint("%s shows the sessions; to stop them:\n%s", command.Quote("fleet", "sessions", agent.One.Label()), strings.Join(kills, "\n"))
 }
 
-// mayDiscard reports whether the person accepts the loss of unsaved work. It returns an error if the workspace is to stay.
+// mayDiscard reports whether the user accepts the loss of unsaved work. It returns an error if the workspace is to stay.
 func mayDiscard(ctx context.Context, c *command.Call, agent *reach.Agent, opts rmOptions) (bool, error) {
 	if opts.yes || wire.IsKeptName(opts.name) {
 		return true, nil
@@ -151,7 +151,8 @@ func confirmLoss(ctx context.Context, c *command.Call, agent *reach.Agent, opts 
 		return false, err
 	}
 	if agreed {
-		// The person gives up only work that fleet has shown, and may count on the cleanup script to push it.
+		// Discard only the work that the user just saw. Do not discard it if there is a cleanup script, which the user
+		// may expect to push it.
 		now, _ := agent.UnsavedInWorkspace(ctx, opts.name)
 		hasDoubt := slices.ContainsFunc(now, func(c wire.UnsavedCheckout) bool { return c.Error != "" })
 		wasShown := len(now) > 0 && slices.Equal(now, checkouts) && !hasDoubt

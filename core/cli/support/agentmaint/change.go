@@ -14,10 +14,10 @@ import (
 	"fleet.example/fleet/core/workstation/lookup"
 )
 
-// Change is a change of the agent. SSH and an order are the two ways to make it on a machine.
+// Change is a maintenance operation on an agent, such as an update, that can run either over SSH or as an order.
 //
-// A machine gets an order only if SSH has not changed it, or if the order does no harm when it repeats the change.
-// A lost connection could break that, so OverSSH must then return an error other than fault.Unreachable.
+// If OverSSH returns fault.Unreachable, the machine may get the order instead. So if the connection drops after the
+// change may have begun, and repeating it would do harm, OverSSH must return a different error.
 type Change interface {
 	// OverSSH changes a machine that has a link.
 	OverSSH(ctx context.Context, one *fanout.One) (fanout.Outcome, error)
@@ -25,7 +25,7 @@ type Change interface {
 	AsOrder(agent wire.MachineAgent) (Order, error)
 }
 
-// Planned is a Change that differs from machine to machine, and that a person may have to confirm.
+// Planned is a Change that differs from machine to machine, and that a user may have to confirm.
 type Planned interface {
 	Change
 	// Plan gets the agents as the plane knows them, by machine ID. It is called before all other methods.
@@ -36,15 +36,16 @@ type Planned interface {
 	Confirm(ctx context.Context, machines []lookup.Machine) error
 }
 
-// Starter is a Change with a part that is not on a machine. It needs Options.On.
+// Starter is a Change that has work to do before it contacts any machine. It is used only if Options.On is set.
 type Starter interface {
-	// BeforeMachines is called after Planned.Confirm, also if no machine is selected.
+	// BeforeMachines is called after Planned.Confirm, even if no machine is selected.
 	BeforeMachines(ctx context.Context) error
 }
 
-// Preparer is a Change whose orders depend on more than the agent.
+// Preparer is a Change that needs to adjust its orders beyond what AsOrder can derive from the agent.
 type Preparer interface {
-	// PrepareOrders returns the jobs that replace those with the results of AsOrder. It can leave other orders first.
+	// PrepareOrders takes the jobs built from AsOrder, and returns the jobs to submit instead. It may submit other
+	// orders first.
 	PrepareOrders(ctx context.Context, client *batchcmd.Client, jobs []batch.Job) []batch.Job
 }
 

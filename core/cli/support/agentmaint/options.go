@@ -28,7 +28,7 @@ type Options struct {
 	SignKey  string
 	Batch    string // the ID of the batch; empty for a random one
 	Detach   bool   // leave the orders, and do not wait for them
-	// OnlyFailures leaves it to the caller to say which machines have succeeded or still wait.
+	// OnlyFailures prints only failures. The caller reports the machines that succeeded or are still waiting.
 	OnlyFailures bool
 	// SignsOverSSH means that the command can need --sign-key without an order.
 	SignsOverSSH bool
@@ -66,7 +66,8 @@ func (o *Options) Check(c *command.Call) error {
 	return nil
 }
 
-// ordersUnlinked reports whether machines without a link get an order although --or-order is missing. A script keeps its error.
+// ordersUnlinked reports whether machines without a link get an order even without --or-order. That happens only on a
+// terminal, so that scripts still get the error that they expect.
 func (o *Options) ordersUnlinked(c *command.Call) bool {
 	return o.declared && !o.onSet && c.Interactive()
 }

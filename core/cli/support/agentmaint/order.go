@@ -17,8 +17,8 @@ type Order struct {
 	Kind     string           // see wire.BatchAbout; the default is wire.KindUpkeep
 	Bring    batch.LocalFiles // in the place of Work.Files
 	Input    []byte           // the standard input
-	Needless string           // says why the machine needs no order, unless Work replaces one that waits
-	// RollsBack means that the machine may run an agent that signs nothing afterwards.
+	Needless string           // why the machine needs no order; ignored if Work must replace a waiting order
+	// RollsBack is set if the order may leave the machine with an older agent that does not sign its results.
 	RollsBack bool
 	// Complete, if set, adds the parts that take time or need a key. It is called only for an order that is submitted.
 	Complete func(*Order) error

@@ -24,25 +24,26 @@ import (
 	"fleet.example/fleet/core/workstation/sudo"
 )
 
-// orOrder is one command that can leave orders.
+// orOrder is one run of a command that falls back to orders for machines that SSH cannot reach.
 type orOrder struct {
 	opts   *Options
 	call   *factory.Call
 	sel    *fanout.Selection
 	change Change
-	// onlyUnlinked keeps a machine with a link from getting an order, also if SSH does not reach it.
+	// onlyUnlinked restricts orders to machines without a link. A linked machine that SSH cannot reach then fails
+	// instead.
 	onlyUnlinked bool
 	sshErrors    sync.Map // from a machine's ID to its error, with onlyUnlinked
 
 	client *batchcmd.Client
 	rows   map[string]wire.Machine // by ID
-	// awaitsAlone has the machines for which an order waits that runs alone, as that of an update does.
+	// awaitsAlone holds the machines that have a waiting order marked to run alone, which may be an earlier update.
 	awaitsAlone map[string]bool
 	window      orderspec.Work // holds only the expiry time
 	kind        string         // the Order.Kind of the jobs
 }
 
-// run calls selected() once r.client is open.
+// run makes the change. It calls "selected" to get the machines once r.client is open.
 func (r *orOrder) run(ctx context.Context, selected func() ([]lookup.Machine, error)) (err error) {
 	if err := r.opts.window.Apply(&r.window, time.Now()); err != nil {
 		return err
@@ -97,7 +98,8 @@ func (r *orOrder) findMachine(ctx context.Context, c *factory.Call, word string)
 	return r.client.FindMachine(ctx, c, word)
 }
 
-// findWaiting fills awaitsAlone, if a machine seems to need no order and has orders that wait.
+// findWaiting fills in awaitsAlone. It asks the plane only if some machine appears to need no order but has waiting
+// orders.
 func (r *orOrder) findWaiting(ctx context.Context) error {
 	r.awaitsAlone = map[string]bool{}
 	for _, m := range r.rows {
@@ -208,8 +210,8 @@ func (r *orOrder) overSSH(ctx context.Context, one *fanout.One) (fanout.Outcome,
 	return outcome, err
 }
 
-// presentFirst returns the indexes of the machines. It keeps those that are away from holding the places of the canaries
-// while SSH times out.
+// presentFirst returns the machines' indexes, with the present machines first. Otherwise offline machines could become
+// the canaries, and stall everything until SSH times out.
 func (r *orOrder) presentFirst(machines []lookup.Machine) []int {
 	var present, away []int
 	for i, m := range machines {
@@ -263,8 +265,8 @@ func (r *orOrder) jobsFor(report *fanout.Report, machines []lookup.Machine, unre
 	return jobs
 }
 
-// submitJobs returns the machines of the jobs. If the batch cannot be submitted, they have failed. The failures over SSH
-// count for --max-failed.
+// submitJobs submits the jobs as one batch, and returns their machines. If submitting fails, every machine gets that
+// error. "failed" is the number of failures over SSH, which count toward --max-failed.
 func (r *orOrder) submitJobs(ctx context.Context, id string, jobs []batch.Job, failed int) []batch.Member {
 	pacing := wire.Pacing{Canary: r.sel.Canary}
 	if r.sel.ParallelGiven {

@@ -10,8 +10,8 @@ import (
 // PlainUpdate is the script of an update.
 const PlainUpdate = `exec "$FLEET_AGENTD" update "$@"`
 
-// WatchedUpdate is the script of an update whose new version must stay up for $1. An agent without --stay-up installs the
-// new version, which then watches itself.
+// WatchedUpdate is the script for an update whose new version must keep running for the period in $1. If the current
+// agent has no --stay-up, the script updates it first, and lets the new version do the watching.
 const WatchedUpdate = `period=$1; shift
 watches() { "$FLEET_AGENTD" help update | grep -q -e --stay-up; }
 watches || "$FLEET_AGENTD" update "$@" || exit
@@ -30,16 +30,17 @@ for file in "${FLEET_AGENTD%/*}"/fleet-probe-* "${FLEET_AGENTD%/*}"/fleet-servic
 done
 `
 
-// AddSignersScript runs agentd with the keys in $1 as its input. The keys are an argument, so that fleet order retry has them.
-// A usage error comes from an agent that a rollback has brought back, and that does not know the flag --number.
+// AddSignersScript runs agentd with the keys in $1 as its standard input. The keys are passed as an argument because
+// fleet stores arguments but not input, and fleet order retry needs them. Exit code 2 means that the agent was rolled
+// back to a version without --number.
 const AddSignersScript = `keys=$1; shift
 printf %s "$keys" | "$FLEET_AGENTD" "$@"
 code=$?
 [ $code = 2 ] || exit $code
 echo "this agent is too old to add keys by an order; update it" >&2; exit 1`
 
-// WithoutOwnScript replaces a script that is exactly one of fleet's by the call of agentd that it makes. It returns any
-// other command unchanged, so that nobody can hide one. The arguments can be cut short.
+// WithoutOwnScript shortens one of fleet's own maintenance scripts to the agentd command that it runs, for display. It
+// returns any other command unchanged, so that nobody can disguise a command as maintenance. argv may be truncated.
 func WithoutOwnScript(argv []string) []string {
 	if len(argv) < 5 || argv[0] != "/bin/sh" || argv[1] != "-c" {
 		return argv

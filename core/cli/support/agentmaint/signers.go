@@ -14,7 +14,8 @@ import (
 	"fleet.example/fleet/core/workstation/localstate"
 )
 
-// ChangeNumber returns the flag that tells agentd where a change of the signers stands among all changes (R37).
+// ChangeNumber returns the --number flag, a timestamp that lets agentd order changes to its signers, so that a delayed
+// order cannot undo a later removal (R37).
 func ChangeNumber() string { return "--number=" + strconv.FormatInt(time.Now().UnixMilli(), 10) }
 
 // AgentTooOld is tooold.Agent for a linked machine. Its hint has the ID, because the link's name can be outdated.
@@ -36,8 +37,8 @@ func ReportedSigners(ctx context.Context, c *factory.Call, ids []string) (map[st
 	return reports, err
 }
 
-// MissingSigners returns how many of the keys of install.Env.RemoveSigners the machine has lacked. It has still lost the
-// others. Any other error says nothing about the keys, so the result is 0.
+// MissingSigners returns how many of the keys passed to install.Env.RemoveSigners the machine did not have. The other
+// keys were removed despite the error. For any other error, it returns 0.
 func MissingSigners(err error) int {
 	if missing := new(install.NotSignersError); errors.As(err, &missing) {
 		return len(missing.Fingerprints)

@@ -18,7 +18,7 @@ import (
 	"fleet.example/fleet/core/workstation/sudo"
 )
 
-// Batches names the field of Client that works without a command line.
+// Batches is an alias that gives Client's embedded batch.Client the field name Batches.
 type Batches = batch.Client
 
 // Client is a batch.Client that can also follow its batches on the command's output. The caller must close it.
@@ -39,7 +39,8 @@ func Open(c *factory.Call, via reach.Reach, signKey string) (*Client, error) {
 	return client, nil
 }
 
-// OpenForMeetings is like Open, but leaves out the depot for output and files, which may need credentials.
+// OpenForMeetings is like Open, for requesting relayed connections. It does not open the depot for output and files,
+// which may need S3 credentials.
 func OpenForMeetings(c *factory.Call, via reach.Reach, signKey string) (*Client, error) {
 	c.Factory.FetchTeam()
 	finder, err := OpenFinder(c)
@@ -116,7 +117,7 @@ func (o *Client) Follow(ctx context.Context, report *fanout.Report, name string,
 	return watch.Run(ctx, members)
 }
 
-// linkedAgents implements batch.Agents with the person's SSH.
+// linkedAgents implements batch.Agents with the user's SSH.
 type linkedAgents struct {
 	call *factory.Call
 	via  reach.Reach

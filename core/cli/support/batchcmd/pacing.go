@@ -13,7 +13,8 @@ import (
 type Pacing struct {
 	canary, parallel command.Share
 	maxFailed        int
-	// parallelTyped excludes the configuration, whose key "parallel" limits connections and must not pace a batch.
+	// parallelTyped is true only if --parallel is on the command line. The "parallel" setting in the configuration
+	// limits SSH connections, and must not pace a batch.
 	parallelTyped  bool
 	MaxFailedGiven bool
 }
@@ -50,8 +51,8 @@ func (o *Pacing) Value(machines int, phased bool) wire.Pacing {
 	return pacing
 }
 
-// KeepPercentages makes a request for an existing batch use that batch's numbers in place of percentages. A repeated
-// command may select more or fewer machines, and the plane refuses another pacing.
+// KeepPercentages handles a resubmitted batch whose pacing is given in percent, by reusing the batch's existing
+// numbers. The selector may now match a different number of machines, and the plane refuses a change of pacing.
 func (o *Pacing) KeepPercentages(ctx context.Context, client *Client, request *batch.Request) error {
 	if !o.canary.Percent && !o.parallel.Percent {
 		return nil

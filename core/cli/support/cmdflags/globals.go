@@ -57,8 +57,8 @@ const StrictVariable = "FLEET_STRICT"
 // PlaneFlag is the name of --plane.
 const PlaneFlag = "plane"
 
-// Values of --updates. They apply when a person connects to a machine whose agent is older than
-// the newest artifact on the person's computer (R4).
+// Values of --updates. They apply when a user connects to a machine whose agent is older than
+// the newest artifact on the user's workstation (R4).
 const (
 	UpdatesOnConnect = "on-connect" // update the machine, unless a session runs there
 	UpdatesNotice    = "notice"     // only report that a newer version exists
@@ -72,7 +72,8 @@ func Verbosef(c *command.Call, format string, args ...any) {
 	}
 }
 
-// CheckTeamPin refuses a malformed --team-pin. A computer that knows the team would otherwise go on with its earlier pin.
+// CheckTeamPin rejects a malformed --team-pin. Otherwise a workstation that already knows the team would silently
+// ignore it and keep its earlier pin.
 func (g Globals) CheckTeamPin() error {
 	if g.TeamPin != "" && !teamlist.Digest(g.TeamPin).Valid() {
 		return fault.Usagef("--team-pin must be sha256: and 64 hexadecimal digits, not %q", g.TeamPin)
@@ -80,5 +81,5 @@ func (g Globals) CheckTeamPin() error {
 	return nil
 }
 
-// TeamDir returns the absolute form of a directory that the person has named.
+// TeamDir returns the absolute form of a directory that the user has named.
 func TeamDir(c *command.Call, typed string) (string, error) { return filepath.Abs(c.File(typed)) }

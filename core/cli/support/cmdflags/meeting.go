@@ -2,7 +2,7 @@ package cmdflags
 
 import "fleet.example/fleet/core/command"
 
-// MeetingOptions holds the flags of a command that can meet machines at a depot.
+// MeetingOptions holds the flags of a command that can use a relayed connection.
 type MeetingOptions struct {
 	ViaDepot bool
 	SignKey  string
@@ -16,7 +16,7 @@ func (o *MeetingOptions) Flags() command.Flags {
 	}
 }
 
-// MeetingOptionsOf returns the values of the flags. They are zero for a command that cannot meet machines.
+// MeetingOptionsOf returns the values of the flags. They are zero for a command that cannot use a relayed connection.
 func MeetingOptionsOf(c *command.Call) MeetingOptions {
 	var o MeetingOptions
 	c.Bind(o.Flags())

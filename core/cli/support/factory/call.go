@@ -13,7 +13,8 @@ type Call struct {
 	Factory *Factory
 }
 
-// Run makes a function the Run of a command.Command. In strict mode, its context accepts only exact machine names.
+// Run adapts a function for use as a command.Command's Run. In strict mode, the function's context makes lookups accept
+// only exact machine names.
 func Run(run func(context.Context, *Call) error) func(context.Context, *command.Call) error {
 	return func(ctx context.Context, c *command.Call) error {
 		if c.Strict {
@@ -23,8 +24,9 @@ func Run(run func(context.Context, *Call) error) func(context.Context, *command.
 	}
 }
 
-// CallOf is the border to package command, which all programs share and which therefore cannot know the Factory. It also takes
-// a changed copy of a call. A call that runs no command, as in completion, gets a new Factory.
+// CallOf returns the Call, with its Factory, for a command.Call or a modified copy of one. The conversion is needed
+// because package command is shared by all programs and cannot depend on Factory. A call outside a command, as in shell
+// completion, gets a new Factory.
 func CallOf(c *command.Call) *Call {
 	f, has := c.Resources.(*Factory)
 	if !has {

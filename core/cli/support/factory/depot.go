@@ -13,8 +13,8 @@ import (
 	"fleet.example/fleet/core/workstation/teamdir"
 )
 
-// DepotPlace returns the team's depot, or else the one that the person has chosen, or nil. A choice that is not in the
-// team's directory yet counts first.
+// DepotPlace returns the team's depot, or else the one that the user chose, or nil. If the user's choice is still
+// waiting to be saved to the team, it takes precedence.
 func (f *Factory) DepotPlace() (*depot.Location, error) {
 	p, err := f.optionalPlane()
 	if err == nil && p.Team() != nil && !p.Changes().Has(localstate.DepotChange) {
@@ -60,7 +60,7 @@ func (f *Factory) DepotUsageAt(ctx context.Context, place depot.Location) (depot
 	return localstate.DepotUsage(ctx, depot.BuiltIn{Client: f.DepotClient(place)}, team)
 }
 
-// DepotAt returns a depot with this computer's keys for it. The caller must close it. It does not connect yet.
+// DepotAt returns a depot with this workstation's keys for it. The caller must close it. It does not connect yet.
 func (f *Factory) DepotAt(place depot.Location) (*localstate.Depot, error) {
 	var access localstate.DepotAccess
 	if place.Bucket == "" {
@@ -73,7 +73,8 @@ func (f *Factory) DepotAt(place depot.Location) (*localstate.Depot, error) {
 	return localstate.OpenDepot(f.Dirs, place, access)
 }
 
-// signPass signs the request for a pass. A token without a key lacks a right, and has not mistyped the command.
+// signPass signs the request for a depot pass. If the caller has only a token and no key, it reports missing permission
+// rather than a usage error.
 func (f *Factory) signPass(p *localstate.Plane, message []byte) ([]byte, error) {
 	key := f.ownSession(p).Key
 	defer key.Close()
@@ -85,8 +86,8 @@ func (f *Factory) signPass(p *localstate.Plane, message []byte) ([]byte, error) 
 	return signature, err
 }
 
-// MeetingDepot returns the depot for meetings: the chosen one if it is built in, or else the one beside the bucket, or else
-// the bucket, or nil.
+// MeetingDepot returns the depot for relayed connections. That is the chosen depot if it is built in, or else the
+// separate relay depot. If there is none, it returns the S3 bucket, which cannot relay, or nil.
 func (f *Factory) MeetingDepot() (*depot.Location, error) {
 	place, err := f.DepotPlace()
 	if err != nil {

@@ -28,8 +28,8 @@ type exchangeState struct {
 	warned bool
 }
 
-// JoinAsJob gets the directory of a job's invitation, unless the job has it. Call it before the command runs. Plane reports
-// a failure.
+// JoinAsJob downloads the team's directory for a job with an invitation, unless the job already has it. Call it before
+// the command runs. If it fails, the next call to Plane returns the error.
 func (f *Factory) JoinAsJob(ctx context.Context) {
 	job := f.Identity.Job
 	if job == nil || job.Directory == nil {
@@ -52,8 +52,8 @@ func (f *Factory) JoinAsJob(ctx context.Context) {
 	f.joinErr = err
 }
 
-// FetchTeam gets the colleagues' changes from the depot, once for each command. A failure is only a warning. A Plane that
-// was opened earlier gets only the new links.
+// FetchTeam fetches colleagues' changes from the depot, at most once per command. A failure is only a warning. A Plane
+// that was opened earlier sees the new links but not the other changes, so open it again.
 func (f *Factory) FetchTeam() {
 	f.exchanges.requested.Store(true)
 	p, err := f.optionalPlane()
@@ -68,7 +68,7 @@ func (f *Factory) FetchTeam() {
 	})
 }
 
-// downFor is how long a command does not wait again for a depot that has not answered.
+// downFor is how long a command skips the depot after it failed to respond.
 const downFor = time.Minute
 
 func (f *Factory) exchange(ctx context.Context, p *localstate.Plane) error {
@@ -133,11 +133,12 @@ func (f *Factory) Edited() *localstate.Plane {
 	return f.exchanges.edited
 }
 
-// CodeUnstored means that a change is in force on this computer, and waits for the depot.
+// CodeUnstored means that a team change has taken effect on this workstation, but has not been uploaded to the depot
+// yet.
 const CodeUnstored = "team_unstored"
 
-// Store gives the depot what this computer has written for the team. If the caller goes on after CodeUnstored, the command
-// ends with that error.
+// Store uploads this workstation's pending team files to the depot. A caller may ignore CodeUnstored and continue;
+// teamautosave.Around tries again at the end, and reports that error if they are still pending.
 func (f *Factory) Store(ctx context.Context, p *localstate.Plane) error {
 	if team.Unstored(f.Dirs, p.Team()) == 0 {
 		return nil
@@ -158,7 +159,7 @@ func (f *Factory) Store(ctx context.Context, p *localstate.Plane) error {
 		WithSteps(fault.Of(err).Steps()...).AddSteps(remedy.Fix("your next command will upload it, for example", "team", "status"))
 }
 
-// StoreAgain is Store for a depot that has answered since the last attempt.
+// StoreAgain is like Store, but retries immediately even if the depot recently failed to respond.
 func (f *Factory) StoreAgain(ctx context.Context, p *localstate.Plane) error {
 	f.exchanges.mu.Lock()
 	f.exchanges.downAt = time.Time{}
@@ -166,7 +167,7 @@ func (f *Factory) StoreAgain(ctx context.Context, p *localstate.Plane) error {
 	return f.Store(ctx, p)
 }
 
-// AnnounceMove tells the depot that a team has left, because the colleagues still ask there.
+// AnnounceMove uploads the team's new depot setting to its previous depot, because colleagues still fetch from there.
 func (f *Factory) AnnounceMove(ctx context.Context, p *localstate.Plane, from depot.Location) {
 	if err := team.ExchangeAt(ctx, f.ownSession(p), from); err != nil {
 		f.call.Notef("fleet: cannot notify your colleagues through the previous depot, so each of them must also run this command: %s", fault.Of(err).Msg)
@@ -177,10 +178,12 @@ func (f *Factory) AnnounceMove(ctx context.Context, p *localstate.Plane, from de
 	}
 }
 
-// NoteFailedLink makes FetchAfterFailure fetch. The error of a command on several machines does not show the causes.
+// NoteFailedLink records that a link failed, so that FetchAfterFailure fetches. A command on several machines needs
+// this, because its final error does not show the individual causes.
 func (f *Factory) NoteFailedLink() { f.exchanges.linkFailed.Store(true) }
 
-// FetchAfterFailure looks in the depot after a link has failed, because a colleague may have changed it or its host's key.
+// FetchAfterFailure fetches the team's directory after a link failed, because a colleague may have changed the link or
+// its host key. If the machines changed, it suggests running the command again.
 func (f *Factory) FetchAfterFailure(failure error) {
 	cause := fault.Of(failure)
 	if cause == nil || f.exchanges.requested.Load() {

@@ -24,12 +24,12 @@ import (
 	"fleet.example/fleet/core/workstation/teamdir"
 )
 
-// Factory is what one command knows and has opened. It is safe for concurrent use.
+// Factory holds one command's identity, local state and connections. It is safe for concurrent use.
 type Factory struct {
 	// Identity says who is acting, and Dirs has that actor's state. Neither changes during the command.
 	Identity Identity
 	Dirs     localstate.Dirs
-	// Sudo has the person's sudo password, once a host has asked for it.
+	// Sudo has the user's sudo password, once a host has asked for it.
 	Sudo *sudo.Keeper
 
 	call      *Call // prints the notes; unlike its copies, it is never silenced or bound to one machine
@@ -39,7 +39,7 @@ type Factory struct {
 	exchanges exchangeState
 	clients   clients
 
-	// Screen is locked while the person answers a question, so that the output of other machines does not bury it.
+	// Screen is locked while the user answers a question, so that the output of other machines does not bury it.
 	Screen sync.Mutex
 
 	joinErr  error // why a job has not got its team's directory
@@ -59,7 +59,7 @@ func New(c *command.Call) *Factory {
 	f.Dirs.Job = f.Identity.Job
 	if job := f.Identity.Job; job != nil {
 		f.globals.TeamPin = cmp.Or(f.globals.TeamPin, string(job.TeamPin))
-		if job.Directory != nil && !f.globals.PlaneGiven { // the team's directory names the plane, and config.toml is the person's
+		if job.Directory != nil && !f.globals.PlaneGiven { // the team's directory names the plane, and config.toml is the user's
 			f.globals.Plane = ""
 		}
 	}

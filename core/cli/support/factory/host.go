@@ -88,7 +88,7 @@ func ExplainHost(c *Call, word string, err error) error {
 	return err
 }
 
-// HostOf returns the SSH destination of a machine for a hint, or "" if this computer knows none.
+// HostOf returns the SSH destination of a machine for a hint, or "" if this workstation knows none.
 func (f *Factory) HostOf(machine string) string {
 	p, err := f.optionalPlane()
 	if err != nil {

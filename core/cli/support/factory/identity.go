@@ -10,7 +10,7 @@ import (
 	"fleet.example/fleet/core/workstation/localstate"
 )
 
-// Identity says who is acting: a job, a token, or else the person who has logged in on this computer.
+// Identity says who is acting: a job, a token, or else the user who has logged in on this workstation.
 type Identity struct {
 	// Job is the invitation in InviteVariable, or nil.
 	Job *invitation.Invitation
@@ -67,7 +67,8 @@ func (who Identity) signingKey(p *localstate.Plane, named string) *keyring.Sourc
 	return keyring.NewSource("--sign-key", "")
 }
 
-// depotKey returns the key that gets a pass. A job without an invitation needs the pass before it has logged in.
+// depotKey returns the SSH key that requests a depot pass. It can differ from the login key, because a job without an
+// invitation needs the pass before it has logged in.
 func (who Identity) depotKey(p *localstate.Plane) *keyring.Source {
 	if who.flagKey == nil && who.variableKey != nil && !hasFullLogin(p) {
 		return who.variableKey

@@ -22,7 +22,8 @@ import (
 	"fleet.example/fleet/core/workstation/teamdir"
 )
 
-// renewWithin is how much of a session must be left, so that it outlasts a command that waits for its orders.
+// renewWithin is the remaining lifetime below which a job renews its login session, so that the session outlasts a
+// command that waits for its orders.
 const renewWithin = 6 * time.Hour
 
 // token returns what the command presents to the plane.
@@ -47,7 +48,8 @@ func (f *Factory) token(p *localstate.Plane, client *planeclient.Client) (secret
 	return token, err
 }
 
-// selfLoginKey returns the key that logs in by itself, or nil if a person must run fleet login.
+// selfLoginKey returns the key with which fleet logs in automatically, as it does for jobs and limited keys. It returns
+// nil if the user must run fleet login.
 func (who Identity) selfLoginKey(p *localstate.Plane) *keyring.Source {
 	login := p.Login()
 	switch {
@@ -57,7 +59,7 @@ func (who Identity) selfLoginKey(p *localstate.Plane) *keyring.Source {
 		return cmp.Or(who.variableKey, keyring.NewSource(KeyVariable, ""))
 	case who.variableKey == nil:
 		return nil
-	case login.Key() == "", p.Team().List.IsFormer(login.Key()): // no member's login is in the way
+	case login.Key() == "", p.Team().List.IsFormer(login.Key()): // there is no member's login to overwrite
 		return who.variableKey
 	case who.variableKey.File() != login.KeyFile(): // a member can have set the variable for artifacts
 		return nil
@@ -67,7 +69,7 @@ func (who Identity) selfLoginKey(p *localstate.Plane) *keyring.Source {
 	return nil
 }
 
-// logInAlone makes sure that a key which logs in by itself has a session.
+// logInAlone logs in automatically if selfLoginKey returns a key and there is no session with enough time left.
 func (f *Factory) logInAlone(p *localstate.Plane, client *planeclient.Client) error {
 	source := f.Identity.selfLoginKey(p)
 	if source == nil {
@@ -94,7 +96,8 @@ func (f *Factory) logInAlone(p *localstate.Plane, client *planeclient.Client) er
 	return p.Login().SetKeyFile(source.File())
 }
 
-// checkJobKey refuses a member's key beside a job's invitation.
+// checkJobKey rejects a full member's key when a job's invitation is set, so that the job cannot act as that member by
+// accident.
 func (who Identity) checkJobKey(v *teamdir.View, fingerprint string) error {
 	holder, key := v.Holder(fingerprint)
 	switch {
@@ -102,14 +105,15 @@ func (who Identity) checkJobKey(v *teamdir.View, fingerprint string) error {
 		return nil
 	case slices.Contains(who.Job.SSHKeys, fingerprint): // an administrator has lifted the job's limits
 		return nil
-	case len(who.Job.SSHKeys) == 0 && who.variableKey != nil: // perhaps the same, but older invitations do not name their key
+	case len(who.Job.SSHKeys) == 0 && who.variableKey != nil: // possibly the same case, but older invitations do not name their key
 		return nil
 	}
 	return fault.Usagef("cannot use the job invitation in %s: key %s belongs to user %s", InviteVariable, fingerprint, holder.Name).
 		WithSteps(remedy.Fix("set " + KeyVariable + " to the job's key"))
 }
 
-// warnOfIgnoredKey warns a job that runs in a member's account, and lacks its invitation.
+// warnOfIgnoredKey warns if KeyVariable holds a job's key but is being ignored. That happens when a job runs in a
+// member's account without its invitation, and so acts as the member.
 func (f *Factory) warnOfIgnoredKey(p *localstate.Plane) {
 	if f.Identity.variableKey == nil {
 		return
@@ -119,7 +123,8 @@ func (f *Factory) warnOfIgnoredKey(p *localstate.Plane) {
 	}
 }
 
-// sessionLasts asks the plane, because a new role or a restore ends a session early.
+// sessionLasts reports whether the login session is valid for longer than renewWithin. It asks the plane, because a
+// role change or a restore can end a session early.
 func sessionLasts(c *command.Call, p *localstate.Plane, client *planeclient.Client) (bool, error) {
 	token, err := p.Login().Session()
 	if err != nil {
@@ -156,13 +161,14 @@ func logIn(c *command.Call, p *localstate.Plane, client *planeclient.Client, key
 	return p.Login().KeepKey(ctx, public.Key)
 }
 
-// CanRenewLogin reports whether a person has logged in on this computer before, and is the one who acts.
+// CanRenewLogin reports whether fleet can offer to log in again: a user has logged in on this workstation before, and
+// the command is not using a token or an automatic login.
 func (f *Factory) CanRenewLogin() bool {
 	p, err := f.Plane()
 	return err == nil && !f.Identity.HasToken() && f.Identity.selfLoginKey(p) == nil && p.Login().Key() != ""
 }
 
-// RenewLogin logs in again with the key of the last login. The person must have agreed.
+// RenewLogin logs in again with the key of the last login. The user must have agreed.
 func (f *Factory) RenewLogin() error {
 	p, err := f.Plane()
 	if err != nil {

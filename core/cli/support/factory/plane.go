@@ -11,8 +11,8 @@ import (
 	"fleet.example/fleet/core/workstation/localstate"
 )
 
-// Plane returns the local state of the selected plane, with this computer's copy of its team. It needs no login. It contacts
-// the plane only to fetch the root certificate for a pin that is new on this computer.
+// Plane returns the local state of the selected plane, with this workstation's copy of its team. It needs no login. It contacts
+// the plane only to fetch the root certificate for a pin that is new on this workstation.
 //
 // Each call reads the state anew, and so sees the command's earlier changes.
 func (f *Factory) Plane() (*localstate.Plane, error) {
@@ -102,7 +102,8 @@ func (f *Factory) openWithNamedTeam(selection localstate.Selection, dir string) 
 	return p, p.Membership().Apply(f.call.Context(), f.Dirs, v)
 }
 
-// noteMove says that a colleague has rotated the plane's URL or root, unless this computer is ahead of the directory.
+// noteMove tells the user if the team's directory names a different URL or root for the plane, which means that a
+// colleague rotated it. It stays silent if this workstation has the newer value.
 func (f *Factory) noteMove(p *localstate.Plane) {
 	v := p.Team()
 	if v == nil || v.Settings == nil {

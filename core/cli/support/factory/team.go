@@ -22,7 +22,7 @@ type teamViews struct {
 	lastRead atomic.Pointer[teamdir.Accepted] // see team.Session.LastRead
 }
 
-// view returns what this computer accepts of a directory. It looks at the directory once for each command.
+// view returns what this workstation accepts of a directory. It looks at the directory once for each command.
 func (f *Factory) view(dir string) (*teamdir.View, error) {
 	f.views.mu.Lock()
 	defer f.views.mu.Unlock()
@@ -52,12 +52,13 @@ func (f *Factory) view(dir string) (*teamdir.View, error) {
 	return v, nil
 }
 
-// isUnconfirmed reports whether this computer lacks the team, or has confirmed it with another pin than the command's.
+// isUnconfirmed reports whether this workstation has not verified the team yet, or verified it with a different pin
+// than --team-pin.
 func (f *Factory) isUnconfirmed(v *teamdir.View) bool {
 	return v == nil || (f.globals.TeamPin != "" && f.globals.TeamPin != v.Anchor)
 }
 
-// NoteTeamProblems tells the person that files of a directory were refused. v can be nil.
+// NoteTeamProblems tells the user that files of a directory were refused. v can be nil.
 func NoteTeamProblems(c *command.Call, v *teamdir.View) {
 	if v == nil || len(v.Problems) == 0 || c.WantsJSON() {
 		return
@@ -68,7 +69,7 @@ func NoteTeamProblems(c *command.Call, v *teamdir.View) {
 	}
 }
 
-// FollowTeam takes over a view that the command has just stored. The rest of the command uses that view.
+// FollowTeam makes the rest of the command use a view that it has just stored.
 func (f *Factory) FollowTeam(p *localstate.Plane, v *teamdir.View) error {
 	f.views.mu.Lock()
 	f.views.byDir[v.Dir] = v
@@ -77,7 +78,7 @@ func (f *Factory) FollowTeam(p *localstate.Plane, v *teamdir.View) error {
 	return p.Membership().Apply(f.call.Context(), f.Dirs, v)
 }
 
-// ChooseTeam is like FollowTeam, and first changes the person's decisions about the team.
+// ChooseTeam is like FollowTeam, and first changes the user's decisions about the team.
 func (f *Factory) ChooseTeam(p *localstate.Plane, v *teamdir.View, change func(*localstate.TeamChoice)) error {
 	if err := p.Membership().ChangeChoice(f.call.Context(), change); err != nil {
 		return err
@@ -85,7 +86,8 @@ func (f *Factory) ChooseTeam(p *localstate.Plane, v *teamdir.View, change func(*
 	return f.FollowTeam(p, v)
 }
 
-// NoteForTeam notes a change for the team of a command that also works without a plane.
+// NoteForTeam queues a change for the team. It does nothing if there is no plane, so that commands that work without
+// one can call it.
 func (f *Factory) NoteForTeam(change localstate.TeamChange) error {
 	p, err := f.optionalPlane()
 	if errors.Is(err, localstate.ErrNoPlane) {

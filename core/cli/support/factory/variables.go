@@ -17,16 +17,17 @@ import (
 	"fleet.example/fleet/core/workstation/localstate"
 )
 
-// The variables of a job. Each has a path, or the content of the file, as it is or in base64.
+// The environment variables that configure a job. Each holds either a path, or the file's content, plain or in base64.
 const (
 	InviteVariable = "FLEET_INVITE_FILE"
 	KeyVariable    = "FLEET_SIGN_KEY"
 )
 
-// HideSecrets takes a job's key and invitation out of the environment of this process, so that no child inherits them. Only
-// the returned function still has them.
+// HideSecrets removes a job's key and invitation from this process's environment, so that child processes do not
+// inherit them. The returned getenv function still provides them.
 //
-// The variables stay set, to command.Withheld. A child that calls fleet then fails, and does not act as the account's owner.
+// The variables are set to command.Withheld rather than unset. A child that runs fleet then fails, instead of acting as
+// the account's owner.
 func HideSecrets(getenv func(string) string) func(string) string {
 	hidden := map[string]string{}
 	for _, variable := range []string{InviteVariable, KeyVariable} {

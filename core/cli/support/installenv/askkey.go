@@ -12,8 +12,8 @@ import (
 	"fleet.example/fleet/core/text/textfile"
 )
 
-// AskHostKey returns a function that asks the person to confirm a host key. The prompt shows the key and any
-// evidence for or against it, such as a known_hosts entry. As in ssh, the person must answer "yes" or enter the
+// AskHostKey returns a function that asks the user to confirm a host key. The prompt shows the key and any
+// evidence for or against it, such as a known_hosts entry. As in ssh, the user must answer "yes" or enter the
 // key's fingerprint (R2).
 func AskHostKey(c *command.Call) func(context.Context, hostkey.SeenKey) (bool, error) {
 	return func(ctx context.Context, m hostkey.SeenKey) (bool, error) {
@@ -36,7 +36,7 @@ func AskHostKey(c *command.Call) func(context.Context, hostkey.SeenKey) (bool, e
 		}
 		c.Stderr.Plain().Printf("Compare it with the key on the host. Does it match (yes/no/fingerprint)? ")
 		for lines := bufio.NewScanner(textfile.Until(ctx, c.Stdin)); lines.Scan(); {
-			words := strings.Fields(lines.Text()) // the person may paste a whole line of ssh-keygen -l output
+			words := strings.Fields(lines.Text()) // the user may paste a whole line of ssh-keygen -l output
 			pasted := slices.IndexFunc(words, func(w string) bool { return strings.HasPrefix(w, "SHA256:") })
 			switch answer := strings.ToLower(strings.Join(words, " ")); {
 			case answer == "" || answer == "n" || answer == "no":

@@ -51,7 +51,7 @@ type Env struct {
 	SudoHosts []sudo.Host
 }
 
-// With returns the Run function for a command that needs the person's directories. If the first argument turns out
+// With returns the Run function for a command that needs the user's directories. If the first argument turns out
 // to be an unknown host name, the error suggests machines with similar names.
 func With(b Build, run func(context.Context, *Env, *factory.Call) error) func(context.Context, *factory.Call) error {
 	return func(ctx context.Context, c *factory.Call) error {
@@ -110,7 +110,7 @@ func (e *Env) serviceManager(ctx context.Context, name string) (osservice.Manage
 // Notef prints a message only if -v is set.
 func (e *Env) Notef(format string, args ...any) { cmdflags.Verbosef(e.Call.Call, format, args...) }
 
-// Signers returns the keys that are trusted to sign artifacts: the built-in key, and those that the person
+// Signers returns the keys that are trusted to sign artifacts: the built-in key, and those that the user
 // added.
 func (e *Env) Signers() (artifact.Signers, error) {
 	s, err := artifact.LoadSigners(e.SignersFile())
@@ -129,7 +129,7 @@ func (e *Env) Signers() (artifact.Signers, error) {
 	return s, nil
 }
 
-// SignersFile returns the path of the keys that the person trusts to sign artifacts.
+// SignersFile returns the path of the keys that the user trusts to sign artifacts.
 func (e *Env) SignersFile() string { return filepath.Join(e.stateDir, "artifact-signers") }
 
 // ArtifactDirs returns the directories to search for artifacts, in order.
@@ -149,10 +149,10 @@ func (e *Env) ArtifactDirs() []string {
 	return dirs
 }
 
-// ownCommand identifies the command of this process in env.refusals. The mux serves other commands.
+// ownCommand identifies this process's own command in Env.Refusals, as opposed to the commands that the mux serves.
 const ownCommand = "own"
 
-// Connector returns a Connector for machines whose host keys are pinned. To let a person confirm
+// Connector returns a Connector for machines whose host keys are pinned. To let a user confirm
 // new host keys, the caller sets Connector.Ask.
 func (e *Env) Connector() ssh.Connector {
 	return ssh.Connector{Resolver: e.Resolver, Pins: e.Pins, Transport: e.transport, Refusals: e.Refusals.Of(ownCommand),
@@ -240,7 +240,7 @@ func (d dialerOf) Token(ctx context.Context, renew bool) (secret.Text, error) {
 type Build struct {
 	Version string
 	// ArtifactSigner is a public key in authorized_keys format, or "". fleet trusts artifacts that are
-	// signed with this key, or with a key that the person added.
+	// signed with this key, or with a key that the user added.
 	ArtifactSigner string
 }
 

@@ -145,7 +145,7 @@ func (p *progress) clear() {
 	p.pending, p.shown, p.bar, p.text = nil, nil, nil, nil
 }
 
-// Ask returns a callback that erases the progress line and then prompts the person to confirm a host key.
+// Ask returns a callback that erases the progress line and then prompts the user to confirm a host key.
 func (p *progress) Ask(c *command.Call) func(context.Context, hostkey.SeenKey) (bool, error) {
 	question := AskHostKey(c)
 	return func(ctx context.Context, m hostkey.SeenKey) (bool, error) {
@@ -154,7 +154,7 @@ func (p *progress) Ask(c *command.Call) func(context.Context, hostkey.SeenKey) (
 	}
 }
 
-// ShowProgress makes the installer report its steps on standard error. The caller must call done.
+// ShowProgress makes the installer report its steps on standard error. The caller must call Done on the result.
 func ShowProgress(c *command.Call, installer *install.Env) *progress {
 	p := newProgress(c)
 	installer.Report = p.step

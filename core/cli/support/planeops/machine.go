@@ -21,8 +21,8 @@ func FindAtPlane(client *planeclient.Client) fanout.Find {
 	}
 }
 
-// Rename renames a machine at the plane. It also updates the two local records that commands look up by name:
-// the machine's SSH link and its saved address for orders.
+// Rename renames a machine at the plane. It also updates the two local records that commands look up by name: the
+// machine's SSH link, and the record with its encryption key.
 func Rename(ctx context.Context, p *localstate.Plane, client *planeclient.Client, id, name string) (wire.Machine, error) {
 	if err := p.Entries().CheckNameIsFree(id, name); err != nil {
 		return wire.Machine{}, err
@@ -44,7 +44,7 @@ func Rename(ctx context.Context, p *localstate.Plane, client *planeclient.Client
 	return m, nil
 }
 
-// UnknownPerson improves a "not found" error by saying whether the person does not exist or is invited but has
+// UnknownPerson improves a "not found" error by saying whether the user does not exist or is invited but has
 // never logged in. Other errors are returned unchanged.
 func UnknownPerson(ctx context.Context, p *planeclient.Client, name string, err error) error {
 	f := fault.Of(err)

@@ -16,7 +16,7 @@ import (
 // duplicates.
 type Namesake struct {
 	wire.Machine
-	Link *localstate.Link // nil if this computer has no link to the machine
+	Link *localstate.Link // nil if this workstation has no link to the machine
 }
 
 // Namesakes returns all machines with the given name, except the one with the given ID. If the lookup fails,
@@ -60,7 +60,7 @@ func (n Namesake) Advice() string {
 	return fmt.Sprintf("%s; refer to the machines by ID, or rename one with fleet rename; if %[2]s no longer exists, run: fleet delete %[2]s", n, phrase.Clean(n.ID))
 }
 
-// KnownLinks loads this computer's SSH links for Namesakes. Errors are ignored, because the links are optional.
+// KnownLinks loads this workstation's SSH links for Namesakes. Errors are ignored, because the links are optional.
 // They add detail to a warning and help to recognize a reinstall.
 func KnownLinks(p *localstate.Plane) []localstate.Link {
 	links, _ := p.Links().All()

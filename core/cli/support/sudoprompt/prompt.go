@@ -55,7 +55,7 @@ func (p Prompter) ask(ctx context.Context, prompt string, echo bool) ([]byte, er
 		if tty, isFile := c.Stdin.(*os.File); isFile && c.Interactive() {
 			return p.askTerminal(ctx, tty, c.Stderr.Raw(), prompt, echo)
 		}
-		if tty, err := os.OpenFile("/dev/tty", os.O_RDWR, 0); err == nil { // as below rsync
+		if tty, err := os.OpenFile("/dev/tty", os.O_RDWR, 0); err == nil { // stdin is not the terminal, as when rsync runs fleet
 			defer tty.Close()
 			return p.askTerminal(ctx, tty, tty, prompt, echo)
 		}
@@ -84,12 +84,13 @@ func (p Prompter) askTerminal(ctx context.Context, tty *os.File, screen io.Write
 	}
 	var answer []byte
 	done := make(chan error, 1)
-	go func() { // this goroutine ends when the person has typed a line, or when the program ends
+	go func() { // this goroutine ends when the user has typed a line, or when the program ends
 		var err error
 		answer, err = readLine(tty)
 		done <- err
 	}()
-	// The prompt is a whole line, because the count of a command for many machines overwrites the last line.
+	// End the prompt with a newline, because the progress counter of a command on many machines overwrites the last
+	// line.
 	fmt.Fprintf(screen, "\r\x1b[K%s\n", prompt)
 	select {
 	case err := <-done:
@@ -102,7 +103,8 @@ func (p Prompter) askTerminal(ctx context.Context, tty *os.File, screen io.Write
 	}
 }
 
-// setLineMode must precede the prompt. term.ReadPassword would turn the echo off only after it, which a pasted answer can outrun.
+// setLineMode puts the terminal in line mode, and turns echo off unless "echo" is set. Call it before printing the
+// prompt. term.ReadPassword would turn echo off only afterward, so a quickly pasted password could appear on screen.
 func setLineMode(fd int, echo bool) error {
 	mode, err := unix.IoctlGetTermios(fd, getTermios)
 	if err != nil {
@@ -123,7 +125,7 @@ func readLine(tty *os.File) ([]byte, error) {
 	return bytes.TrimSuffix(line[:n], []byte{'\n'}), err
 }
 
-// askProgram returns the first line that an askpass program prints, or nothing if the person has cancelled.
+// askProgram returns the first line that an askpass program prints, or nothing if the user has cancelled.
 func askProgram(ctx context.Context, program, prompt string) ([]byte, error) {
 	ctx, cancel := context.WithTimeout(ctx, askpassWithin)
 	defer cancel()

@@ -11,11 +11,11 @@ import (
 	"fleet.example/fleet/core/workstation/team"
 )
 
-// Around is the function for command.App.Around. It gives the command its factory, and fetches the team's directory.
-// Afterwards, it saves what the command has changed there, also after a failure.
+// Around wraps every command (see command.App.Around). Beforehand, it creates the factory and fetches the team's
+// directory. Afterward, it saves the command's changes to the team, even if the command failed.
 //
-// If saving fails, Around only warns. The command has done its work, and the changes stay noted. If only the depot
-// lacks a change that a person has asked for, the exit code is 8.
+// If signing those changes fails, Around only warns: the command has done its work, and the changes stay queued. If a
+// change that the user asked for is signed but cannot be uploaded to the depot, the exit code is 8.
 func Around(ctx context.Context, call *command.Call, run func(context.Context) error) error {
 	f := factory.New(call)
 	defer f.Close()
@@ -55,12 +55,13 @@ func Around(ctx context.Context, call *command.Call, run func(context.Context) e
 	return err
 }
 
-// saveAfterCommand opens the plane again, because the command may have moved it to another URL or given it a new login.
+// saveAfterCommand signs and uploads the queued team changes. It reopens the plane first, because the command may have
+// changed its URL or login.
 func saveAfterCommand(ctx context.Context, c *factory.Call, changed *localstate.Plane) error {
 	if changes, err := changed.Changes().All(); err == nil && len(changes) == 0 {
 		return nil
 	}
-	text := *c.Call // the notes of Save are for a person, also if the command has printed JSON
+	text := *c.Call // the notes of Save are for a user, even if the command has printed JSON
 	text.JSON = false
 	text.JSONLines = false
 	f := c.Factory
@@ -84,14 +85,16 @@ func saveAfterCommand(ctx context.Context, c *factory.Call, changed *localstate.
 	return nil
 }
 
-// isLearnedByJob reports whether a job has only learned the keys of machines, as any order can teach them. A job usually
-// cannot sign entries, and the first member who sees these keys records them.
+// isLearnedByJob reports whether the caller is a job whose only queued changes are machine keys that it learned from
+// orders. Failing to save those needs no warning: a job usually cannot sign entries, and the next member who learns the
+// keys will record them.
 func isLearnedByJob(c *factory.Call, p *localstate.Plane) bool {
 	isJob := c.Factory.Identity.HasToken() || p.Login().HasLimitedKey()
 	return isJob && p.Team().Mode().HasChain() && isOnlyLearned(p)
 }
 
-// isOnlyLearned reports whether the noted changes are only keys and addresses of machines.
+// isOnlyLearned reports whether the queued changes contain only machines' signing and encryption keys, rather than
+// anything that the user chose.
 func isOnlyLearned(p *localstate.Plane) bool {
 	changes, err := p.Changes().All()
 	isChosen := func(change localstate.TeamChange) bool {

@@ -14,8 +14,8 @@ import (
 	"fleet.example/fleet/core/workstation/team"
 )
 
-// OfferLabels asks a person whether to sign the labels that machines have only at the plane. Nothing else makes the
-// plane's word a signed label (R48), so a command that may not ask only warns.
+// OfferLabels asks the user whether to sign labels that exist only at the plane. This is the only way that a label from
+// the plane becomes a signed label (R48), so if it cannot prompt, it only warns.
 func OfferLabels(ctx context.Context, c *command.Call, p *localstate.Plane, disputes []team.LabelDispute, mayAsk bool) error {
 	disputes = slices.DeleteFunc(disputes, func(d team.LabelDispute) bool { return len(d.Unsigned()) == 0 })
 	if len(disputes) == 0 {

@@ -145,8 +145,8 @@ func (t *Grid) widths(limit int) []int {
 	return widths
 }
 
-// room returns the width that the table is laid out for. If the rows wrap however much is truncated, each gets two lines,
-// so that no name is lost for nothing.
+// room returns the width to lay the table out for. If the rows would wrap even when fully truncated, it allows two
+// lines per row, since truncating names would gain nothing.
 func (t *Grid) room(s Screen) int {
 	if t.width(0) > s.Width {
 		return 2 * s.Width

@@ -32,18 +32,20 @@ type Depot struct {
 	Key       *depot.Key
 	KeyAdvice string // see localstate.Depot
 	Plane     Plane
-	// Address returns the address of a machine that this computer has recorded.
+	// Address returns a machine's stored encryption key and audience. The audience locates its output in the depot.
 	Address func(machine string) (localstate.Address, error)
 	// Signer returns the key that must have signed the output of an order, or "". The function can be nil.
 	Signer func(machine, batch, order string) (machinekey.Public, error)
-	// OneTime returns the keys of a machine's admission, which had its orders before it joined. The function can be nil.
+	// OneTime returns the one-time keys of a machine's admission, to which orders were addressed before it joined. The
+	// function can be nil.
 	OneTime func(machine string) (join.Keys, error)
 	// Skip has the IDs of the machines that are known to upload nothing.
 	Skip map[string]bool
-	// Expected means that the other orders have this depot, so that their output is awaited for as long as they run.
+	// Expected is true if the orders of all machines not in Skip are known to use this depot. fleet then waits for
+	// their output for as long as they run.
 	Expected bool
 
-	noted sync.Once // the person was told that the depot fails
+	noted sync.Once // the user was told that the depot fails
 }
 
 // NewDepot returns the reader for a depot, or nil if d is nil.
@@ -56,12 +58,13 @@ func NewDepot(d *localstate.Depot, f *batch.Finder) *Depot {
 }
 
 const (
-	// uploadWithin is how long fleet waits for an object that is due: the first one of an order that has started, and
-	// the next one of an order that has ended.
+	// uploadWithin is how long fleet waits for an object that should already be there: the first one after an order
+	// starts, or the next one after it ends.
 	uploadWithin = 15 * time.Second
-	// settledAfter is the time after an order's end from which fleet does not wait for an upload at all.
+	// settledAfter is how long after an order ends fleet stops waiting for missing output, and reports it immediately.
 	settledAfter = 2 * time.Minute
-	// pieceWithin replaces both for an archive that has begun to arrive, because its objects are large.
+	// pieceWithin replaces uploadWithin and settledAfter for fetched files that have begun to arrive, because their
+	// objects are large.
 	pieceWithin = 2 * time.Minute
 	// noteFailureAfter is how long fleet waits for an object before it says that the depot fails.
 	noteFailureAfter = 5 * time.Second
@@ -72,7 +75,8 @@ const (
 // ErrNotUploaded means that the depot lacks all or the rest of a stream.
 var ErrNotUploaded = errors.New("the machine has not uploaded it yet, or it expired or was lost in a restore")
 
-// address returns the zero value if the depot cannot have output of the machine. d may be nil.
+// address returns a machine's encryption key and audience, or the zero value if the depot cannot have output from it. d
+// may be nil.
 func (d *Depot) address(machine string) order.Address {
 	if d == nil || d.Skip[machine] {
 		return order.Address{}
@@ -99,7 +103,7 @@ type download struct {
 	record   wire.OrderRecord
 	asked    time.Time // when the plane was last asked for the record
 	next     depot.Object
-	early    *depot.Slot // the slot of an order for the one-time address; nil once the slot is known
+	early    *depot.Slot // the slot if the order used the admission's one-time key; nil once the slot is known
 	origin   depot.Origin
 	arriving bool        // the depot has said that the machine uploads
 	failing  func(error) // if set, it is told of failed attempts once they last
@@ -117,7 +121,8 @@ func (d *Depot) begin(ctx context.Context, machine, id, stream string) (*downloa
 			return nil, err
 		}
 	}
-	// Only the expiry time comes from the plane. With a false one, the slot is empty.
+	// The slot's name depends on the plane only through the expiry time. If the plane lies about that, the slot is
+	// simply empty.
 	slot := depot.SlotOf(d.address(machine).Audience, machine, id, record.ExpiresAt.Time)
 	begun := &download{Depot: d, record: record, origin: origin, asked: time.Now(), next: depot.Object{Slot: slot, Stream: stream}}
 	if oneTime := d.oneTime(machine); oneTime.Audience != "" {
@@ -126,7 +131,8 @@ func (d *Depot) begin(ctx context.Context, machine, id, stream string) (*downloa
 	return begun, nil
 }
 
-// get asks for the next object. The first object shows for which of a machine's two addresses the order was.
+// get downloads the next object. An order may have been addressed to the machine's own key or to its admission's
+// one-time key, which have different slots, so get tries both until one has an object.
 func (d *download) get(ctx context.Context) ([]byte, error) {
 	data, err := d.Storage.Get(ctx, d.next)
 	if d.early != nil && errors.Is(err, depot.ErrMissing) {
@@ -173,7 +179,8 @@ func (d *Depot) print(ctx context.Context, one *fanout.One, id string, at int64)
 	}
 }
 
-// readWhole returns all output if the machine has replaced its parts, as while this computer slept.
+// readWhole returns the complete output if the machine has merged its parts into one object. That can happen midway
+// through reading, for example while this workstation was asleep.
 func (d *download) readWhole(ctx context.Context) (whole depot.Part, replaced bool) {
 	first := depot.Object{Slot: d.next.Slot, Stream: depot.Output}
 	data, err := d.Storage.Get(ctx, first)
@@ -214,8 +221,9 @@ func (d *download) read(ctx context.Context) (body []byte, last bool, err error)
 	pauses := backoff.Pauses{First: 25 * time.Millisecond, Limit: 500 * time.Millisecond}
 	began := time.Now()
 	due := began
-	// The first object of the output comes when the order starts. Its absence shows an order without a depot, unless
-	// the order has phases: it may have cut the network before that upload, and will undo that.
+	// A machine uploads its first output object when the order starts, so if that is missing, the order probably has no
+	// depot. An order with phases is the exception: it may have broken the network before that upload, and its undo
+	// will repair it.
 	awaitsOrder := d.Expected || d.next.Number > 0 || d.next.Stream != depot.Output
 	for {
 		data, err := d.get(ctx)

@@ -17,17 +17,17 @@ type Plane interface {
 }
 
 const (
-	// askedSingly is the number of open orders up to which a poll asks for each one instead of listing all.
+	// askedSingly is the most unfinished orders for which a poll sends one request each. With more, it lists the batch.
 	askedSingly = 2
-	// A poll lists all orders if there are at most listedWhole. Otherwise it does so only every wholeEvery, and asks
-	// in between for the orders that have ended.
+	// A poll lists all orders if there are at most listedWhole. For a larger batch, it does so only once per
+	// wholeEvery, and otherwise asks just for newly ended orders.
 	listedWhole = 500
 	wholeEvery  = 10 * time.Second
 	// The pause between two polls is at least shortestPause, plus pausePerOrder for each order.
 	shortestPause = 25 * time.Millisecond
 	pausePerOrder = 200 * time.Microsecond
-	// failuresTolerated is how many polls in a row may fail in a way that a restart of the plane or its database can
-	// explain. A plane that is merely unreachable is asked without limit.
+	// failuresTolerated is how many consecutive polls may fail with errors that a restart of the plane or its database
+	// could cause. If the plane is simply unreachable, polling continues indefinitely.
 	failuresTolerated = 8
 )
 
@@ -43,7 +43,7 @@ type Follower struct {
 	polled   time.Time // when the last poll ended
 	complete time.Time // when the last poll began that covered all open orders
 	latest   wire.Time // the latest end of an order, by the plane's clock
-	lost     bool      // the person was told that the plane does not answer
+	lost     bool      // the user was told that the plane does not answer
 	failures int
 }
 
@@ -98,10 +98,11 @@ func (f *Follower) Await(ctx context.Context, ended func(wire.OrderRecord)) erro
 	return f.Until(ctx, func(wire.OrderRecord) bool { return false }, ended)
 }
 
-// pollSooner says that an order is about to change.
+// pollSooner shortens the pause between polls, because an order is likely to change soon.
 func (f *Follower) pollSooner() { f.active = time.Now() }
 
-// untilDue returns the time until the next poll. The pause is a fifth of the time in which nothing has happened.
+// untilDue returns the time until the next poll. The pause is a fifth of the time since anything last happened, within
+// limits, so polling slows down while nothing changes.
 func (f *Follower) untilDue() time.Duration {
 	shortest := shortestPause + time.Duration(len(f.orders))*pausePerOrder
 	pause := max(shortest, min(f.polled.Sub(f.active)/5, planeops.LongestPause))

@@ -29,7 +29,8 @@ type Source interface {
 const (
 	// connectWithin is how long fleet waits for a machine over SSH. The order does not depend on the connection.
 	connectWithin = 4 * time.Second
-	// onlyWayWithin replaces connectWithin if no depot has the output. A login over a satellite takes six seconds.
+	// onlyWayWithin replaces connectWithin if SSH is the only way to get the output. It allows for slow networks: a
+	// login over satellite takes six seconds.
 	onlyWayWithin = 20 * time.Second
 	// answerWithin limits a request to a connected agent. An agent answers a pickup within five seconds.
 	answerWithin = 8 * time.Second
@@ -37,12 +38,13 @@ const (
 	reconnectWithin = 15 * time.Second
 )
 
-// Links gets output from the machines that the person's SSH reaches. It can also tell their agents to pick up orders. It
-// tries each machine only until a connection fails. The caller must close it.
+// Links fetches output over SSH from linked machines, and can tell their agents to pick up orders immediately. After a
+// connection fails, Reaches returns false for that machine. The caller must close it.
 type Links struct {
 	// OnlyWay means that output cannot come from a depot. It must be set before the first use.
 	OnlyWay bool
-	// NoUpload has the IDs of the machines whose output is only on themselves. It must be set before the first use.
+	// NoUpload holds the IDs of the machines that do not upload their output to the depot. It must be set before the
+	// first use.
 	NoUpload map[string]bool
 
 	via        reach.Reach
@@ -51,7 +53,8 @@ type Links struct {
 	mu        sync.Mutex
 	unreached map[string]bool // the last attempt has failed
 	reached   map[string]bool // any attempt has succeeded
-	// first stays open, so that a fleet-host that serves only this command keeps its connections between the requests.
+	// first is the first agent that was reached. It stays open so that a private mux, which serves only this command,
+	// keeps its connections between requests.
 	first *reach.Agent
 }
 
@@ -108,7 +111,8 @@ func (l *Links) connect(ctx context.Context, one *fanout.One) (agent *reach.Agen
 	return agent, agent.Close, nil
 }
 
-// refusalCountsFor is how long the depot replaces SSH after a refused login, unless another command logs in before.
+// refusalCountsFor is how long fleet uses the depot instead of SSH after a machine rejected its login. A successful
+// login by another command ends this early.
 const refusalCountsFor = 24 * time.Hour
 
 // needsSSH reports whether no depot has the machine's output.

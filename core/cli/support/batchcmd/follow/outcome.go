@@ -33,7 +33,7 @@ func Exit(o wire.OrderRecord) (int, error) {
 	return 0, f.WithSteps(refusalSteps(o)...)
 }
 
-// unsignedError returns the error for a result that is only the plane's word.
+// unsignedError returns the error for a result that the plane reports but the machine did not sign.
 func unsignedError(o wire.OrderRecord) error {
 	name := phrase.MachineName(o.MachineName, o.Machine)
 	return fault.New(fault.Failure, o.Code, "the plane reports that the order %s is done, but the machine did not sign that result", phrase.OrderName(o)).
@@ -104,13 +104,14 @@ func refusalSteps(o wire.OrderRecord) []remedy.Step {
 	return nil
 }
 
-// isOpen reports whether an order has no result to report yet. A success has none until its machine has returned.
+// isOpen reports whether an order has no result to report yet. A successful order stays open while the plane still
+// awaits something from its machine, such as a check-in after a reboot.
 func isOpen(o wire.OrderRecord) bool {
 	return !wire.OrderEnded(o.State) || (o.Succeeded() && o.Awaits != "")
 }
 
-// Stalled reports whether an open order needs more than patience: its machine is absent, blocked or
-// silent, its time has not come, or silent machines have paused its batch.
+// Stalled reports whether an unfinished order is unlikely to proceed soon: its machine is absent, blocked or silent,
+// its start time has not come, or silent machines have paused its batch.
 func Stalled(o wire.OrderRecord) bool {
 	if o.State != wire.OrderWaiting {
 		return o.Silent
@@ -120,8 +121,8 @@ func Stalled(o wire.OrderRecord) bool {
 	})
 }
 
-// machineHolds reports whether an order is stalled only by what the plane last heard of its machine: that it is away,
-// or has a blocker.
+// machineHolds reports whether an order is stalled only because the plane believes that its machine is offline, stopped
+// or blocked. That information may be out of date.
 func machineHolds(o wire.OrderRecord) bool {
 	other := func(reason string) bool {
 		away := reason == wire.Absent || reason == wire.Never || reason == wire.LifecycleStopped
@@ -140,7 +141,7 @@ func endsByItself(reason string) bool {
 	return false
 }
 
-// delayWords returns what the person is told, once, about orders that take their time for this reason, or "".
+// delayWords returns what the user is told, once, about orders that take their time for this reason, or "".
 func delayWords(reason string) string {
 	switch reason {
 	case wire.OrderWaitsCanary:

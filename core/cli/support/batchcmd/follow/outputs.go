@@ -12,7 +12,7 @@ import (
 	"fleet.example/fleet/core/workstation/lookup"
 )
 
-// DepotStep tells a person without a depot how to get one.
+// DepotStep tells a user without a depot how to get one.
 var DepotStep = remedy.Look("to get output without SSH", "help", "depot")
 
 // Outputs is the Source that uses SSH where it works, and the depot otherwise. If a connection is lost, the depot
@@ -20,7 +20,7 @@ var DepotStep = remedy.Look("to get output without SSH", "help", "depot")
 type Outputs struct {
 	Plane Plane
 	Links *Links
-	Depot *Depot // nil if the person has not chosen one
+	Depot *Depot // nil if the user has not chosen one
 }
 
 // Reaches implements Source.

@@ -14,7 +14,8 @@ import (
 )
 
 const (
-	// reconnectEvery is the pause between two attempts to reach a machine that an order has taken away.
+	// reconnectEvery is the pause between attempts to reconnect to a machine that an order made unreachable, for
+	// example by rebooting it.
 	reconnectEvery = 2 * time.Second
 	// triesAfterEnd is how many attempts follow the end of such an order. The agent can be back before the SSH server.
 	triesAfterEnd = 3
@@ -44,8 +45,9 @@ func (o Outputs) printAcrossBoots(ctx context.Context, one *fanout.One, order st
 	return err
 }
 
-// notePhase says that an order has gone beyond its script, once for each phase. If fleet prints the order's output, the
-// machine's own lines say that. The plane hears of a phase later, so its word would follow the phase's result.
+// notePhase prints a message when an order enters a phase after its script, once per phase. It stays silent if fleet is
+// printing the order's output, where the machine announces its phases itself. The plane learns of a phase later, so
+// this message would appear out of order.
 func (s *watching) notePhase(m *watched) {
 	phase := m.Order.Phase
 	if s.printsOutputOf(m) || s.json || s.Report.Grouped() || wire.PhaseRank(phase) <= wire.PhaseRank(wire.PhaseScript) {
@@ -56,8 +58,8 @@ func (s *watching) notePhase(m *watched) {
 	}
 }
 
-// NotePhases says what the exit code of an order does not: what has become of a change that has failed, or the warning of
-// one that has succeeded. It prints nothing for any other order.
+// NotePhases prints what an order's exit code does not show: what happened to a failed change, such as being undone, or
+// a successful order's warning. It prints nothing for other orders.
 func NotePhases(c *command.Call, o wire.OrderRecord) {
 	if o.Warning != "" && !c.WantsJSON() {
 		c.Notef("%s: %s", phrase.OrderName(o), warningWords(o.Warning))
@@ -68,10 +70,10 @@ func NotePhases(c *command.Call, o wire.OrderRecord) {
 	}
 }
 
-// causeStep leads to the output of an order or a batch that has failed.
+// causeStep returns the hint that shows the output of a failed order or batch.
 func causeStep(name string) remedy.Step { return remedy.Look("to see why", "order", "output", name) }
 
-// printsOutputOf reports whether the person gets the whole output of a member.
+// printsOutputOf reports whether the user gets the whole output of a member.
 func (s *watching) printsOutputOf(m *watched) bool { return s.Source != nil && m.missing == nil }
 
 // exitCause explains the exit code of a member. It has no hint if the output has already shown the cause.

@@ -9,14 +9,14 @@ import (
 // followedSingly is the number of machines up to which a watch shows the progress of each download.
 const followedSingly = 5
 
-// noted is what the person was last told about a download.
+// noted is what the user was last told about a download.
 type noted struct {
 	tenths int // of the size, plus 1
 	stuck  string
 }
 
-// noteDownload says how far a download is after each tenth, and why it is stuck. In a larger batch, it names one machine
-// for each reason.
+// noteDownload prints a download's progress at every 10%, and why it is stuck, if it is. In a batch larger than
+// followedSingly, it names only one machine per reason.
 func (s *watching) noteDownload(m *watched) {
 	d := m.Order.Download
 	if d == nil || s.json {

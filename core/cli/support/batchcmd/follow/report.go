@@ -60,7 +60,8 @@ func (s *watching) firstTime(key string) bool {
 
 func (s *watching) notef(format string, args ...any) { s.Report.Notes().Notef(format, args...) }
 
-// noteEarlier says when an old result ran, before its output is printed. JSON has that time in the order.
+// noteEarlier tells the user when an order ran, if it had already run before this command resubmitted it. JSON output
+// has that time in the order.
 func (s *watching) noteEarlier(m batch.Member) {
 	if m.Earlier && !s.json && s.firstTime("earlier "+m.ID) {
 		s.notef("fleet: %s: this order %s", s.Report.Label(m.Machine), phrase.OrderTime(m.Order, time.Now()))
@@ -148,7 +149,8 @@ func (s *watching) exitStatus() int {
 		only := s.Report.Results()[0]
 		overSSH := len(s.members) == 0
 		hasRun := only.Error == nil && only.Status == ""
-		// A script that has used a selector would read the command's 8 as "none failed, and some still wait".
+		// Do not pass on a command's exit code 8 to a script that used a selector, because there 8 means "none failed,
+		// and some are still waiting".
 		misleads := only.Exit == fault.NotYet && (s.Report.Prefixed() || s.strict)
 		if overSSH || (hasRun && !misleads) {
 			return only.Exit
@@ -214,7 +216,8 @@ func (s *watching) printSummary(c *command.Call, left fanout.Left) error {
 	return nil
 }
 
-// isFailedCommand reports whether a one-off command has failed. Its exit code may be an answer, as that of grep is.
+// isFailedCommand reports whether a one-off command failed. Such a failure may be an expected answer, as when grep
+// finds nothing.
 func isFailedCommand(m *watched) bool {
 	wasCancelled := m.Order.Code == wire.OrderStopped || m.Order.Code == wire.OrderKilled
 	isOneOff := m.Order.Release == nil && m.Order.Phase == ""

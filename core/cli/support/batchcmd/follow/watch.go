@@ -24,16 +24,16 @@ type Waker interface {
 	Unblocked(ctx context.Context, one *fanout.One) bool
 }
 
-// Watch follows the orders of a batch, and reports each result as it arrives.
+// Watch follows the orders of a batch, and reports each result as it arrives, after that machine's output.
 //
-// One goroutine makes all decisions, from the latest records. Work on a machine runs beside it as a task, at most one
-// for each machine, and is never queued: a task starts when there is room and the record still calls for it. A result
-// is printed after the machine's output.
+// One goroutine makes all decisions, based on the latest records from the plane. Slow work, such as printing output or
+// waking an agent, runs in background tasks, at most one per machine. Tasks are never queued: one starts only if a slot
+// is free and the latest record still calls for it.
 type Watch struct {
-	// Report has the members among its machines. All others already have their results.
+	// Report must include every member's machine. Any other machines in it must already have results.
 	Report *fanout.Report
 	Plane  Plane
-	Batch  string // the name of the batch in commands that the person can type
+	Batch  string // the name of the batch in commands that the user can type
 	// Patient makes the watch wait for stalled orders too.
 	Patient bool
 	// AsBatch gives one machine the summary and the exit code of several.
@@ -43,17 +43,18 @@ type Watch struct {
 	// Source and Waker can be nil. Without a Source, no output is printed.
 	Source Source
 	Waker  Waker
-	// SuggestDepot makes the note about output that stays on a machine say how to get a depot.
+	// SuggestDepot adds a hint about setting up a depot when a machine's output cannot be fetched.
 	SuggestDepot bool
-	// Incidental means that the batch is not the command's result, so Detach prints a note instead of the bare ID.
+	// Incidental is set if the batch is only a side effect of the command. Detach then prints a message instead of the
+	// bare batch ID.
 	Incidental bool
 }
 
 const (
 	pickUpsAtOnce = fanout.DefaultParallel
 	outputsAtOnce = 64
-	// giveUpAfter is how long a watch that waits only for output goes on while no machine answers. Without it, a large
-	// batch whose links lead nowhere would take minutes to end.
+	// giveUpAfter is how long a watch that only needs output keeps trying while no machine responds. Without it, a
+	// large batch with dead links would take minutes to finish.
 	giveUpAfter = 2 * connectWithin
 	// catchUpWithin is how long a watch waits for the plane to learn that a machine is back or has lost its blocker.
 	catchUpWithin = 15 * time.Second
@@ -74,7 +75,8 @@ type watched struct {
 	deaf     bool      // telling it again is useless
 	wakeFrom time.Time // it is told again only on the basis of a later poll
 	pauses   backoff.Pauses
-	// outdatedUntil is set if the agent contradicts the plane, which shows the machine as absent or blocked.
+	// outdatedUntil is set when the agent responds over SSH although the plane shows it as absent or blocked. Until
+	// this time, the watch waits for the plane to catch up.
 	outdatedUntil time.Time
 }
 
@@ -131,7 +133,7 @@ func (w *Watch) Run(ctx context.Context, members []batch.Member) error {
 	return s.reportRest()
 }
 
-// leftRunning adds to an error of fleet itself that the batch goes on.
+// leftRunning adds a hint to an error in fleet itself, saying that the batch is still running.
 func leftRunning(err error, name string) error {
 	f := fault.Of(err)
 	return f.AddSteps(remedy.Look("the batch is still running; to follow it", "order", "wait", name))
@@ -204,14 +206,14 @@ func (s *watching) step(ctx context.Context) (done bool) {
 		if m.Err == nil {
 			m.Order = s.follower.Order(m.ID)
 			if slices.Contains(m.Order.WaitsFor, wire.OrderWaitsPlace) {
-				m.pauses.Reset() // another machine was quicker, which says nothing about this one
+				m.pauses.Reset() // another machine took the free slot, which is no reason to back off
 			}
 			s.noteEarlier(m.Member)
 			s.startTask(ctx, m)
 		}
 		switch {
 		case m.Err == nil && isOpen(m.Order):
-			patient := s.Patient && m.Order.Awaits == "" // a machine that has its result may be switched off for good
+			patient := s.Patient && m.Order.Awaits == "" // do not wait indefinitely for a machine that already has its result; it may be off for good
 			mayBeStale := machineHolds(m.Order) && time.Now().Before(m.outdatedUntil)
 			proceeds = proceeds || patient || !Stalled(m.Order) || mayBeStale
 			s.explainDelay(m.Member)
@@ -229,7 +231,7 @@ func (s *watching) step(ctx context.Context) (done bool) {
 	if proceeds {
 		s.progressed = time.Now()
 	}
-	// A pickup can start an order that the plane showed as stalled, so only a later poll tells.
+	// A pickup may have started an order that the plane showed as stalled, so wait for a poll that began after it.
 	uncertain := anyOpen && s.follower.complete.Before(s.pickedUp)
 	return !proceeds && !uncertain && s.pickUps+s.outputs == 0
 }
@@ -285,13 +287,13 @@ func (s *watching) wantsPickUp(m *watched) bool {
 	if s.Waker == nil || o.State != wire.OrderWaiting || m.started || m.deaf {
 		return false
 	}
-	// When one place is free, the plane shows every order as free to start. A pickup that starts nothing says that the
-	// place is taken.
+	// When pacing frees one slot, the plane shows every waiting order as ready. If a pickup then starts nothing, the
+	// slot is taken, so wait for a newer poll.
 	if known := s.follower.complete; known.Before(m.wakeFrom) || known.Before(s.declined) {
 		return false
 	}
 	free := !slices.ContainsFunc(o.WaitsFor, func(reason string) bool { return reason != wire.OrderWaitsCheck })
-	// The plane may not have heard yet that a machine is back or has lost its blocker. Few machines are worth one try.
+	// The plane may not know yet that a machine is back online or no longer blocked. In a small batch, try once anyway.
 	worthTrying := !m.woken && len(s.members) <= pickUpsAtOnce && machineHolds(o)
 	return (free || worthTrying) && s.Waker.Reaches(m.Machine)
 }
