@@ -47,10 +47,13 @@ func (p *Plan) addLists(ctx context.Context, entries []*Addressee) error {
 	updates := map[teamlist.Digest]*teamlist.Update{"": new(inForce.Update(""))}
 	var reports map[string]wire.MachineSigners
 	if updates[""].Size() > fewLists {
-		reports, _ = p.by.Client.Signers(ctx, ids) // without a report, the order brings all lists
+		// Ask which member list each machine has, so as to send only newer ones. If that fails, send them all.
+		reports, _ = p.by.Client.Signers(ctx, ids)
 	}
 	if updates[""].Size() > wire.MaxSealedOrder {
-		updates[""] = new(inForce.Pinned(wire.MaxSealedOrder)) // with the history, a machine can tell a fork from a gap
+		// Not all member lists fit into an order, so send the first and the newest ones. The update also carries the
+		// team's history, from which a machine can tell that lists were omitted and that the team has not forked.
+		updates[""] = new(inForce.Pinned(wire.MaxSealedOrder))
 	}
 	updatesAgent := p.request.About != nil && p.request.About.Kind == wire.KindUpdate
 	for _, e := range entries {

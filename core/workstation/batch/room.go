@@ -186,7 +186,8 @@ func (a *Addressee) grantIn(room depot.Reservation) (wire.DepotGrant, error) {
 // for a team key that a removed member may know. The orders can still be sent, because each machine checks the signer
 // against its own member list.
 func (c *Client) checkLatestList(ctx context.Context, addressees []*Addressee) {
-	if v := c.Plane.Team(); c.lacksList || !v.Mode().HasChain() || v.Chain.Withheld { // addLists reports a withheld list
+	// If a member list is known to be withheld, addLists reports that, so there is nothing to check here.
+	if v := c.Plane.Team(); c.lacksList || !v.Mode().HasChain() || v.Chain.Withheld {
 		return
 	}
 	ids := make([]string, len(addressees))
@@ -194,7 +195,9 @@ func (c *Client) checkLatestList(ctx context.Context, addressees []*Addressee) {
 		ids[i] = a.ID
 	}
 	var err error
-	if c.Plane.Membership().FollowsDepot() { // the depot can withhold a removal, so any machine's report counts
+	// The depot could hide the member list that removes someone, so ask what the whole team's machines have seen, not
+	// only the recipients of this order.
+	if c.Plane.Membership().FollowsDepot() {
 		err = c.Plane.Lists().CheckLatestOfTeam(ctx, c.Client, c.Depot)
 	} else if err = c.Plane.Lists().CheckLatest(ctx, c.Client, c.Depot, ids); err != nil {
 		err = fmt.Errorf("%w; %s", err, phrase.PullHint)

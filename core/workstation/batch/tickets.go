@@ -29,7 +29,7 @@ type Tickets struct {
 type ticketIndex struct {
 	mu        sync.Mutex
 	files     map[string][]string   // by the ID of the order
-	read      map[string][]*Tickets // likewise; the oldest first
+	read      map[string][]*Tickets // by the ID of the order, oldest first
 	submitted *LocalRecords
 }
 

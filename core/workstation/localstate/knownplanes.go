@@ -16,7 +16,7 @@ func (d Dirs) KnownPlanes() (urls []string) {
 	if err != nil {
 		return nil
 	}
-	entries, _ := os.ReadDir(planes) // a workstation without a plane lacks the directory
+	entries, _ := os.ReadDir(planes) // the directory does not exist until a plane is first used
 	for _, e := range entries {
 		var record planeRecord
 		if durable.ReadJSON(filepath.Join(planes, e.Name(), "plane.json"), &record) == nil && record.URL != "" {

@@ -73,7 +73,7 @@ func (d Dirs) PlanesOfTeam(dir string, v *teamdir.View) ([]*Plane, error) {
 	if err != nil {
 		return nil, err
 	}
-	entries, _ := os.ReadDir(planes) // a workstation without a plane lacks the directory
+	entries, _ := os.ReadDir(planes) // the directory does not exist until a plane is first used
 	var all []*Plane
 	for _, e := range entries {
 		p := &Plane{dir: filepath.Join(planes, e.Name())}

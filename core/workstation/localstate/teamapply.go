@@ -127,7 +127,7 @@ func (a *application) applyLinks(links map[string]Link, machines []teamdir.Machi
 	for id, was := range a.before {
 		_, stays := a.after[id]
 		if !stays && slices.Equal(links[id].Destination(), was.Imported) {
-			delete(links, id) // its signer has left, or the user has left the team
+			delete(links, id) // the team no longer has the machine, and the user has not edited the link
 		}
 	}
 }

@@ -43,8 +43,8 @@ const (
 	ChangeDepot   = "depot"
 	ChangeLogins  = "logins"
 	ChangeKey     = "key"   // only in a team with a chain
-	ChangeLabel   = "label" // likewise
-	ChangeJoin    = "join"  // likewise; the one-time keys of an admission
+	ChangeLabel   = "label" // only in a team with a chain
+	ChangeJoin    = "join"  // only in a team with a chain; the one-time keys of an admission
 )
 
 func (c TeamChange) file() string {

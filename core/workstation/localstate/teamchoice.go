@@ -55,8 +55,8 @@ type planeTeam struct {
 
 	mu      sync.Mutex
 	shared  map[string]sharedMachine // nil until it has been read
-	byName  map[string][]string      // the IDs in "shared"; likewise
-	inForce *teamlist.InForce        // likewise
+	byName  map[string][]string      // the IDs in "shared", by machine name; nil until it has been read
+	inForce *teamlist.InForce        // nil until it has been read
 }
 
 // Choice returns the user's settings for the team. They are empty if the plane has no team.

@@ -81,7 +81,8 @@ func (t *Editor) earliestDepot(state string) (none depot.Location, since time.Ti
 	if err != nil {
 		return none, since
 	}
-	if localstate.Exists(filepath.Join(state, arrivalsFile+damagedSuffix)) { // the record may have restarted after the theft
+	// The record was once damaged and started anew, so even its oldest state may already contain an attacker's changes.
+	if localstate.Exists(filepath.Join(state, arrivalsFile+damagedSuffix)) {
 		return none, since
 	}
 	earliest, err := StateAt(t.session.Dirs, &t.Accepted.View, arrivals.Since)

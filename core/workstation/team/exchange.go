@@ -96,7 +96,7 @@ func Exchange(ctx context.Context, s Session) error {
 		at = *chosen
 	}
 	err := ExchangeAt(ctx, s, at)
-	if now := s.Plane.Team(); now.Mode().InDepot() && *now.Settings.Depot != *v.Settings.Depot { // a colleague has moved the team
+	if now := s.Plane.Team(); now.Mode().InDepot() && *now.Settings.Depot != *v.Settings.Depot { // the exchange showed that the team has moved to another depot
 		return ExchangeAt(ctx, s, now.Settings.Depot.Place())
 	}
 	return err

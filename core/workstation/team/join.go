@@ -39,7 +39,7 @@ func CheckOneTeam(computer localstate.Dirs, p *localstate.Plane, dir, id string)
 // EarlierChoice returns the SSH flags and link approvals that the user already set for this team, possibly under a
 // different URL of its plane.
 func EarlierChoice(dirs localstate.Dirs, v *teamdir.View) (choice localstate.TeamChoice) {
-	planes, _ := dirs.PlanesOfTeam(v.Dir, v) // the user can decide again
+	planes, _ := dirs.PlanesOfTeam(v.Dir, v) // on an error, the user just has to choose the settings again
 	for _, p := range planes {
 		if other, err := p.Membership().Choice(); err == nil && len(other.SSHArgs)+len(other.Allowed) > 0 {
 			choice = other

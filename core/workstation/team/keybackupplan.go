@@ -13,8 +13,8 @@ import (
 type backupFacts struct {
 	isEligible      bool // see CheckKeyBackup
 	declinedHere    bool // on this workstation
-	declinedAtDepot bool // on any of her workstations
-	exists          bool // the depot has a backup that she has signed
+	declinedAtDepot bool // on any of the user's workstations
+	exists          bool // the depot has a backup that the user has signed
 	isCurrent       bool // that backup has the team's present key
 }
 

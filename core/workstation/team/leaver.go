@@ -74,7 +74,7 @@ func GoesWith(v *teamdir.View, key wire.PersonKey, removed ...string) bool {
 	case member != nil, slices.Contains(v.List.Kept, key.Fingerprint): // the team has accepted this key separately
 		return false
 	}
-	return slices.ContainsFunc(key.AddedWith, isRemoved) // a thief may have added it
+	return slices.ContainsFunc(key.AddedWith, isRemoved) // an attacker may have added it with the removed key
 }
 
 func isOnlyOwner(person wire.Person, all []wire.Person) bool {

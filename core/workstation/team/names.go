@@ -30,7 +30,7 @@ func (d *draft) offerName(m *teamdir.Machine, link localstate.Link, address loca
 		d.given[m.ID] = link.Name
 	case v.Settings == nil: // the team is being created, so trust the names that its founder already uses
 		d.given[m.ID] = link.Name
-	case isNameOfHost(link.Name, link.Host): // the user has typed the name
+	case isNameOfHost(link.Name, link.Host): // the name comes from the SSH host that the user typed
 		d.given[m.ID] = link.Name
 	default: // the machine may have chosen the name
 		d.claimed[m.ID] = link.Name
@@ -72,7 +72,9 @@ func (d *draft) settleNames() {
 	var unconfirmed []string
 	for _, id := range slices.Sorted(maps.Keys(d.claimed)) {
 		m := d.machines[id]
-		_, isUnconfirmed := m.Labels[naming.UnconfirmedLabel] // keep that label, or confirming the name would confirm the machine too
+		// A machine that is itself unconfirmed must keep its label. If the label said only that the name is
+		// unconfirmed, confirming the name would confirm the machine too.
+		_, isUnconfirmed := m.Labels[naming.UnconfirmedLabel]
 		if !isUnconfirmed && d.takeName(m, d.claimed[id], holders) {
 			setLabel(m, localstate.TeamChange{Name: naming.UnconfirmedLabel, Value: naming.OwnName, On: true})
 			unconfirmed = append(unconfirmed, m.Name)

@@ -125,7 +125,7 @@ func MachinesHaveTeam(ctx context.Context, client *planeclient.Client) bool {
 	const sample = 100
 	enough := errors.New("the sample is complete")
 	var ids []string
-	_, _ = client.EachMachine(ctx, wire.MachineFilter{}, func(m wire.Machine, _ int) error { // a shorter sample will do
+	_, _ = client.EachMachine(ctx, wire.MachineFilter{}, func(m wire.Machine, _ int) error { // after an error, use the machines read so far
 		if m.Presence != wire.Never {
 			ids = append(ids, strings.Clone(m.ID))
 		}

@@ -53,7 +53,7 @@ func (r *Removal) NextList(v *teamdir.View, now time.Time) (list teamdir.List, k
 	return list, keys, nil
 }
 
-// keysToRemove returns the fingerprints to remove. A key that was added with a removed key goes too, because a thief may have
+// keysToRemove returns the fingerprints to remove. A key that was added with a removed key goes too, because an attacker may have
 // added it.
 func (r *Removal) keysToRemove(v *teamdir.View) (keys []string) {
 	for _, person := range v.People {

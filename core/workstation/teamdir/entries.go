@@ -370,7 +370,7 @@ func (r *reader) parseChange(c *acceptedChange) bool {
 		return false
 	}
 	var err error
-	if c.Value.Kind == "" { // otherwise it is parsed and checked already
+	if c.Value.Kind == "" { // an empty Kind means that the file has not been parsed yet
 		if err = decode(c.file.Text(), &c.Value); err == nil {
 			err = c.Value.check(r.next.View.Chain.Identity)
 		}

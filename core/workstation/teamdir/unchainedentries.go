@@ -67,7 +67,7 @@ func readEntry[T document](r *reader, name string, kept *Signed[T], rule entryRu
 	case err != nil:
 	case header.List > r.next.View.List.Number:
 		r.refuse(name, fmt.Errorf("it was signed under member list %d, which is missing", header.List))
-		return kept // the file is newer than the kept entry
+		return kept // not marked as lost: the file can be checked once that member list arrives
 	case header.Before(r.next.Latest[name]):
 		err = errors.New("it is older than the entry that this workstation has already accepted")
 	default:
