@@ -13,14 +13,16 @@ jobs:
     timeout-minutes: 60
     environment: release
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v6
         with:
           fetch-depth: 0 # the version number counts the commits
           persist-credentials: false
-      - uses: actions/setup-go@v5
+      - uses: actions/setup-go@v6
         with:
-          go-version: stable
+          go-version: "1.26" # test.yml tests this version
+          check-latest: true
           cache: false # a signed build trusts no cache
+      - run: make test
       - run: make release
         env:
           FLEET_RELEASE_KEY: ${{ secrets.FLEET_RELEASE_KEY }}
@@ -28,8 +30,23 @@ jobs:
       - name: keep only the native packages, so that the archives and their checksums come from one job
         if: runner.arch != 'X64'
         run: find dist -type f ! -name '*.deb' ! -name '*.rpm' -delete
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v6
         with:
           name: packages-${{ runner.arch }}
           path: dist/
           if-no-files-found: error
+  publish: # the Homebrew formula points to the archives of this release
+    needs: packages
+    runs-on: ubuntu-24.04
+    timeout-minutes: 15
+    permissions:
+      contents: write
+    steps:
+      - uses: actions/download-artifact@v7
+        with:
+          pattern: packages-*
+          path: dist
+          merge-multiple: true
+      - run: gh release create "$GITHUB_REF_NAME" --repo "$GITHUB_REPOSITORY" --verify-tag --generate-notes dist/*
+        env:
+          GH_TOKEN: ${{ github.token }}

@@ -12,11 +12,12 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 15
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v6
         with:
           fetch-depth: 0 # the version number counts the commits
           persist-credentials: false
-      - uses: actions/setup-go@v5
+      - uses: actions/setup-go@v6
         with:
-          go-version: stable # the standard library is checked too
+          go-version: "1.26" # as in packages.yml, because the standard library is checked too
+          check-latest: true
       - run: make vulncheck
