@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 	"runtime"
+	"slices"
 	"strings"
 	"sync"
 	"syscall"
@@ -368,8 +369,12 @@ func (c *Catalog) Find(kind sdk.Kind, name string) (Found, error) {
 			dirs = append(dirs, t.Path)
 		}
 	}
+	hint := "fleet plugin ls shows the paths that fleet searches"
+	if !slices.ContainsFunc(found, func(f Found) bool { return f.Own }) {
+		hint = "fleet's own plugins are missing, as they are after go install; run make install in fleet's source directory"
+	}
 	return Found{}, fault.New(fault.Failure, CodeMissing, "fleet %s cannot find plugin %s in %s", c.version(), file, strings.Join(dirs, ", ")).
-		WithHint("fleet plugin ls shows the paths that fleet searches")
+		WithHint("%s", hint)
 }
 
 // Named returns the names of the plugins of one kind. It omits plugins that fleet refuses to run.

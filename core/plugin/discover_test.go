@@ -303,3 +303,16 @@ func TestBadPluginsFailConformanceChecks(t *testing.T) {
 	}
 	nothingLeft(t, d)
 }
+
+func TestMissingPluginHintFitsInstallation(t *testing.T) {
+	c, dir := home(t)
+	_, err := c.Find(sdk.KindService, "absent")
+	if hint := fault.Of(err).Hint; !strings.Contains(hint, "make install") {
+		t.Errorf("without fleet's own plugins, the hint is %q; want make install", hint)
+	}
+	withOwn(t, dir)
+	_, err = catalogIn(dir).Find(sdk.KindService, "absent")
+	if hint := fault.Of(err).Hint; !strings.Contains(hint, "fleet plugin ls") {
+		t.Errorf("with fleet's own plugins, the hint is %q; want fleet plugin ls", hint)
+	}
+}
