@@ -40,7 +40,7 @@ SIGNER    = -ldflags '$(LDFLAGS) -X "main.artifactSigner=$(shell cut -d" " -f1,2
 # agentd speaks only HTTP/1.1, so it leaves out the code for HTTP/2.
 NO_HTTP2 := nethttpomithttp2
 
-.PHONY: help build planed-pkcs11 artifacts demo recording test test-all test-releases test-portable test-32bit lint vulncheck bench load fuzz packages release install uninstall clean
+.PHONY: help build planed-pkcs11 artifacts demo recording test test-all test-releases test-portable test-32bit lint docs vulncheck bench load fuzz packages release install uninstall clean
 
 help: ## list the targets
 	@sed -n 's/^\([a-z0-9-]*\):.*## \(.*\)/  make \1\t\2/p' $(MAKEFILE_LIST) | expand -t 20
@@ -125,11 +125,13 @@ recording: ## run the demo as root, and record the rollout and the shell for the
 	@$(MAKE) --no-print-directory demo DEMO_PIPE='2>&1 | .cache/demo/record docs/demo.svg'
 
 # With the flags of BUILD, the linters, the tests and the programs share their compiled packages.
-TESTING := test test-all test-releases test-portable test-32bit lint
+TESTING := test test-all test-releases test-portable test-32bit lint docs
 $(TESTING): export GOFLAGS = '-toolexec=env GOGC=400' -trimpath -buildvcs=false -tags=$(TAGS) -gcflags=all=-dwarf=false -ldflags=-s -vet=off
 $(TESTING): export FLEET_BIN = $(CURDIR)/$(BIN)
 # A commit always gets the same random cases. With RAPID_SEED=0, as with a plain go test, each run tries new ones.
 $(TESTING): export RAPID_SEED ?= 1
+# An agent whose data is in memory refuses rotations and updates. The TMPDIR of a Mac is too long for the path of a socket.
+$(TESTING): export TMPDIR := $(if $(filter darwin-%,$(NATIVE)),/private/tmp,$(if $(filter tmpfs,$(shell stat -f -c %T "$${TMPDIR:-/tmp}")),/var/tmp,$(or $(TMPDIR),/tmp)))
 # gotestsum lists the failed and the skipped tests at the end. Many tests mostly wait, so more run at once than there are cores.
 GOTEST      = $(GO) tool -modfile=.ci/tools.mod gotestsum --format-hide-empty-pkg -- -p 4 -parallel 5
 INTEGRATION = -tags $(TAGS),integration -count=1 -timeout 80m
@@ -161,6 +163,9 @@ test-portable: ## run the code for systems other than Linux under the fast tests
 
 lint: ## formatting, vet, staticcheck, imports, docs, generated files and scripts
 	contrib/test/lint.sh
+
+docs: ## generate the reference pages for commands and codes
+	$(GO) test -tags $(TAGS),lint ./contrib/test/layout -run Generated -update
 
 vulncheck: ## look up known vulnerabilities in the code that the programs call; needs the network
 	$(GO) run golang.org/x/vuln/cmd/govulncheck@v1.11.0 -tags $(TAGS) ./cmd/...
