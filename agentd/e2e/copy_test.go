@@ -6,11 +6,13 @@ import (
 	"bytes"
 	"crypto/rand"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"os"
 	"os/exec"
 	"strings"
 	"testing"
+	"time"
 
 	"fleet.example/fleet/contrib/test/tier"
 	"fleet.example/fleet/core/protocol/wire"
@@ -123,6 +125,38 @@ func TestCopyContinuesAfterLostConnections(t *testing.T) {
 		}
 		if left, _ := exec.Command("find", dir+"/"+to, "-name", ".fleet-tmp-*").Output(); len(left) != 0 {
 			t.Errorf("%s: temporary files are left: %s", x.args, left)
+		}
+	}
+}
+
+func TestReconnectedCopyReplacesFilesWithSameSizeAndTime(t *testing.T) {
+	t.Parallel()
+	m, _, _ := installed(t)
+	m.start()
+	dir := m.root + "/c"
+	build := func(name string) {
+		if err := os.MkdirAll(dir+"/"+name, 0o700); err != nil {
+			t.Fatal(err)
+		}
+		for i := range 10 {
+			content := make([]byte, 20+i%2*300_000)
+			rand.Read(content)
+			path := fmt.Sprint(dir, "/", name, "/", i)
+			if err := errors.Join(os.WriteFile(path, content, 0o600), os.Chtimes(path, time.Time{}, time.Unix(1, 0))); err != nil {
+				t.Fatal(err)
+			}
+		}
+	}
+	build("src")
+	for _, args := range []string{"DIR/src/. box:DIR/dst", "box:DIR/src/. DIR/dst", "box:DIR/src/. other:DIR/dst"} {
+		build("dst")
+		dialer := &breakingDialer{cliTarget: cliTarget{m}, after: []int{400_000}}
+		_, errOut, exit := m.fleetOver(dialer, "", strings.Fields("cp -r "+strings.ReplaceAll(args, "DIR", dir))...)
+		if exit != 0 || !strings.Contains(errOut, "reconnecting") {
+			t.Fatalf("%s: want success after a reconnect, got exit %d: %s", args, exit, errOut)
+		}
+		if diff, err := exec.Command("diff", "-r", dir+"/src", dir+"/dst").CombinedOutput(); err != nil {
+			t.Errorf("%s: want equal trees, got %v: %s", args, err, diff)
 		}
 	}
 }

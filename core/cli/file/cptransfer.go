@@ -204,18 +204,21 @@ func (t *transfer) relay(ctx context.Context, again bool) (agentclient.CopyOutco
 // connectBoth opens a stream to the sending and to the receiving agent, with the options that both support. The codec is nil
 // unless both compress.
 func (t *transfer) connectBoth(ctx context.Context, again bool) (from, to net.Conn, codec filecopy.NewCodec, err error) {
-	wanted := agentclient.TreeAnswer{Sum: wire.TreeSumXXH64, Resumes: t.resumes, Skips: true, Compresses: true}
+	wanted := agentclient.TreeAnswer{Sum: wire.TreeSumXXH64, Resumes: t.resumes || again, Skips: true, Compresses: true}
 	for {
 		from, sender, err := t.src.agent.Tree(ctx, withOptions(t.sendRequest(again), wanted))
 		if err != nil {
 			return nil, nil, nil, err
 		}
-		to, receiver, err := t.dst.agent.Tree(ctx, withOptions(t.receiveRequest(again), sender))
+		request := withOptions(t.receiveRequest(again), sender)
+		request.Resume = t.resumes || again // even with an older sender, the receiver must finish the directories that it created
+		to, receiver, err := t.dst.agent.Tree(ctx, request)
 		if err != nil {
 			from.Close()
 			return nil, nil, nil, err
 		}
 		t.begin(receiver.As)
+		receiver.Resumes = receiver.Resumes && sender.Resumes
 		if withOptions(wire.TreeRequest{}, receiver) == withOptions(wire.TreeRequest{}, sender) {
 			if sender.Compresses {
 				codec = zstdcodec.New
@@ -272,8 +275,7 @@ func (t *transfer) request(end copyEnd, op string, again bool) wire.TreeRequest 
 		As:        end.placement,
 		From:      t.src.id,
 		Recursive: t.recursive,
-		Again:     again,
-		Resume:    t.resumes,
+		Resume:    t.resumes || again,
 	}
 }
 

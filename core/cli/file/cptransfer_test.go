@@ -87,3 +87,10 @@ func TestReplacedDestinationIsRecognized(t *testing.T) {
 		}
 	}
 }
+
+// After Again, older agents skip files by their size and time.
+func TestRetryAsksForHashes(t *testing.T) {
+	if request := new(transfer).receiveRequest(true); request.Again || !request.Resume {
+		t.Errorf("want Resume without Again, got %+v", request)
+	}
+}

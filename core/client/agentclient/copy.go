@@ -71,14 +71,14 @@ func (c Copy) Run(ctx context.Context, client *Client) (o CopyOutcome, err error
 	}
 	if c.Source != nil {
 		var s *filecopy.Sender
-		s = filecopy.NewSender(ctx, conn, c.Source, filecopy.SendOptions{Sum: sum, Again: req.Again, Resume: a.Resumes, Trouble: c.Trouble, Progress: c.Progress,
-			Skip: a.Skips && a.Exists, Codec: c.Codec,
+		s = filecopy.NewSender(ctx, conn, c.Source, filecopy.SendOptions{Sum: sum, Trouble: c.Trouble, Progress: c.Progress,
+			Skip: a.Resumes || (a.Skips && a.Exists), Codec: c.Codec,
 			WantsLanes: addLanes(func(lane net.Conn) error { return s.AddLane(lane) })})
 		o.Result, err = s.Run()
 		return o, err
 	}
 	var r *filecopy.Receiver
-	r = filecopy.NewReceiver(ctx, conn, c.Destination, filecopy.ReceiveOptions{Sum: sum, Recursive: req.Recursive, Again: req.Again, Resume: a.Resumes,
+	r = filecopy.NewReceiver(ctx, conn, c.Destination, filecopy.ReceiveOptions{Sum: sum, Recursive: req.Recursive, Resume: req.Resume,
 		Skip: a.Skips, Codec: c.Codec, AwaitsSender: true, InPlace: c.InPlace, Trouble: c.Trouble, Progress: c.Progress,
 		WantsLanes: addLanes(func(lane net.Conn) error { return r.AddLane(lane) })})
 	o.Result, err = r.Run()

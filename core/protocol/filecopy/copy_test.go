@@ -51,7 +51,6 @@ type attempt struct {
 	from, to, base string
 	as             string
 	again, plain   bool
-	resume         bool
 	lanes          int
 	sum            Sum
 	cut            int64 // the sender's connections break after this many bytes in total; 0: they do not break
@@ -88,8 +87,8 @@ func (a attempt) run(t testing.TB) (o outcome) {
 	}
 	x, y := ends()
 	var mu sync.Mutex
-	s := NewSender(ctx, x, src, SendOptions{Sum: a.sum, Again: a.again, Resume: a.resume})
-	r := NewReceiver(ctx, y, dst, ReceiveOptions{Sum: a.sum, Recursive: !a.plain, Again: a.again, Resume: a.resume, InPlace: a.inPlace, Trouble: func(p Problem) {
+	s := NewSender(ctx, x, src, SendOptions{Sum: a.sum, Skip: a.again})
+	r := NewReceiver(ctx, y, dst, ReceiveOptions{Sum: a.sum, Recursive: !a.plain, Resume: a.again, InPlace: a.inPlace, Trouble: func(p Problem) {
 		mu.Lock()
 		defer mu.Unlock()
 		o.problems = append(o.problems, p)
@@ -275,7 +274,6 @@ func TestRandomTreesArriveUnchanged(t *testing.T) {
 			a.cut = rapid.Int64Range(1, 1<<20).Draw(rt, "cut")
 			a.run(t)
 			a.again, a.as = true, "named"
-			a.resume = rapid.Bool().Draw(rt, "resume")
 		}
 		a.cut = 0
 		o := a.run(t)

@@ -24,12 +24,10 @@
 //     attributes. ReceiveOptions.InPlace gives up this guarantee.
 //   - A finished copy survives a power cut. The receiver flushes once, after the last file and before it reports
 //     the result.
-//   - An interrupted copy can continue. A large file gets the same temporary name in every attempt, and the
-//     temporary file is kept unless the disk is full. The next attempt hashes that file's blocks, and the
-//     sender skips the blocks that already match. It therefore does not matter how the last attempt ended.
-//     The next attempt also skips finished files that have the same size and the same modification time in
-//     nanoseconds, unless they are older than the receiving process. Any other existing file is skipped only by its
-//     hash (see resume.go).
+//   - An interrupted copy can continue. A large file has one partial file (see partial.go), which is kept unless the disk is
+//     full. The next attempt hashes its blocks, and the sender skips those that match. It therefore does not matter how the
+//     last attempt ended, or whether the source has changed since. An existing file is skipped only by its hash, never by
+//     its size and time alone (see resume.go).
 //   - Opening a file never blocks, and the package opens no devices. It checks the
 //     type first, and opens only regular files and directories, with O_NONBLOCK.
 //   - The sender skips and reports a file that changes while it is being read. Of a file that only grows, it sends

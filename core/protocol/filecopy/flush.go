@@ -3,7 +3,6 @@ package filecopy
 import (
 	"errors"
 	"os"
-	"time"
 
 	"golang.org/x/sys/unix"
 )
@@ -60,14 +59,4 @@ func unlessUnsupported(err error) error {
 		return nil
 	}
 	return err
-}
-
-// processStart is a moment shortly before this process began. The margin covers the coarse clock of file systems.
-var processStart = time.Now().Add(-2 * time.Second)
-
-// writtenSinceStart reports whether a file was last changed while this process was running. Only then do its size and
-// time prove that it is complete: a power cut can leave both, with zeros in place of content that was not flushed.
-func writtenSinceStart(st *unix.Stat_t) bool {
-	changed := time.Unix(0, ctimeOf(st))
-	return changed.After(processStart) && !changed.After(time.Now())
 }

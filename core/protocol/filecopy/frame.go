@@ -58,7 +58,7 @@ const (
 // A Go frame contains one of these verdicts.
 const (
 	Send    = 0 // send the content
-	There   = 1 // do not send the content, because an earlier attempt finished the file
+	There   = 1 // the file is already there; only older receivers send this, and only after wire.TreeRequest.Again
 	Refused = 2 // the file cannot be copied; a Trouble frame contains the reason
 )
 

@@ -227,7 +227,7 @@ func TestForeignTemporaryFileIsNotUsed(t *testing.T) {
 	content := strings.Repeat("x", 1000)
 	f := largeFrame{id: 1, mode: 0o644, size: 1000}
 	write(t, dir+"/victim", "mine", 0o600)
-	if err := errors.Join(os.Mkdir(dir+"/to", 0o700), os.Symlink("../victim", dir+"/to/"+partName(f, "name"))); err != nil {
+	if err := errors.Join(os.Mkdir(dir+"/to", 0o700), os.Symlink("../victim", dir+"/to/"+partName("name"))); err != nil {
 		t.Fatal(err)
 	}
 	all := frames(appendID(frames(f.append(nil)).block(1, 0, content), End, 1)).over()
@@ -239,10 +239,10 @@ func TestForeignTemporaryFileIsNotUsed(t *testing.T) {
 		t.Errorf("%q", b)
 	}
 	// The receiver also does not write to a regular file that other accounts can read.
-	os.Remove(dir + "/to/" + partName(f, "name"))
-	write(t, dir+"/to/"+partName(f, "name"), "theirs", 0o666)
+	os.Remove(dir + "/to/" + partName("name"))
+	write(t, dir+"/to/"+partName("name"), "theirs", 0o666)
 	all.received(t, dir+"/to", "name", ReceiveOptions{})
-	if b, _ := os.ReadFile(dir + "/to/" + partName(f, "name")); string(b) != "theirs" {
+	if b, _ := os.ReadFile(dir + "/to/" + partName("name")); string(b) != "theirs" {
 		t.Errorf("%q", b)
 	}
 }

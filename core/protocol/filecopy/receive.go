@@ -28,10 +28,7 @@ const (
 type ReceiveOptions struct {
 	Sum       Sum  // must be the same as the sender's
 	Recursive bool // accept directories and symbolic links too
-	// Again is true when resuming an interrupted copy. A large file is then skipped if it already exists with
-	// the same size and modification time.
-	Again bool
-	// Resume is true if an earlier command has left this copy unfinished. Files are then skipped only by their hashes.
+	// Resume is true if an earlier attempt, of this command or another, left this copy unfinished.
 	Resume bool
 	// Skip lets the sender ask for the hashes of existing files, and leave out those that match. Resume implies it.
 	Skip bool
@@ -94,7 +91,6 @@ type Receiver struct {
 // when the context ends.
 func NewReceiver(ctx context.Context, conn net.Conn, dst *Destination, o ReceiveOptions) *Receiver {
 	ctx, end := context.WithCancelCause(ctx)
-	o.Again = o.Again || o.Resume
 	o.Skip = o.Skip || o.Resume
 	r := &Receiver{o: o, dst: dst, ctx: ctx, end: end, dirs: map[uint32]*inDir{}, files: map[uint32]*inFile{}}
 	r.compression = newCompression(o.Codec)

@@ -1,11 +1,7 @@
 package filecopy
 
 import (
-	"crypto/rand"
-	"crypto/sha256"
-	"encoding/hex"
 	"errors"
-	"fmt"
 	"os"
 	"strings"
 	"sync"
@@ -101,7 +97,7 @@ func (r *Receiver) dir(p []byte) error {
 			break
 		}
 		d.fd, d.kept, failed = r.makeDir(up.fd, name, f.mode)
-		d.fresh = !d.kept && !r.o.Again
+		d.fresh = !d.kept && !r.o.Resume
 		if failed == nil && !d.fresh { // only a directory that existed before can be a mount point
 			failed = r.written.add(d.fd)
 		}
@@ -145,7 +141,7 @@ func (r *Receiver) makeDir(up *os.File, name string, mode uint32) (_ *os.File, k
 		}
 		return fd, false, nil
 	}
-	if r.o.Again { // if the mode matches, assume that an earlier attempt created the directory
+	if r.o.Resume { // if the mode matches, assume that an earlier attempt created the directory
 		st, err := statFile(fd)
 		if perm := permOf(st) & 0o777; err == nil && (perm == mode || perm == mode|0o700) {
 			return fd, false, permitDir(fd, mode|0o700)
@@ -324,6 +320,9 @@ func (r *Receiver) placeSmall(j smallJob) error {
 	default:
 		err = placeSmall(j.d, j.name, j.f)
 	}
+	if err == nil && r.o.Resume {
+		removePartial(j.d, j.name) // the file was large during an earlier attempt
+	}
 	size := int64(len(j.f.content))
 	bytePool.Put(j.buf)
 	if err != nil {
@@ -358,20 +357,4 @@ func (r *Receiver) leaves(d *inDir) bool {
 	delete(r.dirs, d.id)
 	r.pending++ // the directory is pending until closeDir has finished
 	return true
-}
-
-// tempName is the prefix of temporary file names.
-const tempName = ".fleet-tmp-"
-
-func randomName() string {
-	b := make([]byte, 8)
-	rand.Read(b)
-	return tempName + hex.EncodeToString(b)
-}
-
-// partName returns the temporary name of a large file. The name is deterministic, so that a retry can find the
-// partial file.
-func partName(f largeFrame, name string) string {
-	sum := sha256.Sum256(fmt.Appendf(nil, "%d %d %s", f.size, f.mtime, name))
-	return tempName + hex.EncodeToString(sum[:10])
 }

@@ -3,14 +3,10 @@ package filecopy
 import (
 	"bytes"
 	"crypto/sha256"
-	"errors"
 	"io"
 	"os"
 
-	"golang.org/x/sys/unix"
-
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/system/filelock"
 )
 
 const (
@@ -35,9 +31,9 @@ type inFile struct {
 	dir     *inDir
 	to      string // the final name
 	tmp     string // the temporary name
-	stays   bool   // tmp is a deterministic name, so a retry can resume the file
 	inPlace bool   // the file is the existing one, and there is no temporary file
 	file    *os.File
+	lock    *os.File        // a second descriptor of a partial file, which keeps it locked until it is renamed or removed
 	count   int64           // number of blocks
 	there   int64           // number of blocks already on disk from an earlier attempt
 	hashed  int64           // hashes were sent for all existing blocks below this index
@@ -78,13 +74,6 @@ func (r *Receiver) large(p []byte) error {
 	if err == nil {
 		err = r.names.admit(d, name)
 	}
-	if err == nil && hasSizeAndTime(old, f.size, f.mtime) && r.isFromEarlierAttempt(old) {
-		r.countSkipped(f.size)
-		if err := r.verdict(f.id, There, 0); err != nil {
-			return err
-		}
-		return r.ack()
-	}
 	in := &inFile{largeFrame: f, dir: d, to: name, count: blocks(f.size), ahead: map[int64]int64{}}
 	switch {
 	case err != nil:
@@ -114,54 +103,6 @@ func (r *Receiver) large(p []byte) error {
 // verdict answers a Large frame.
 func (r *Receiver) verdict(id uint32, v byte, there int64) error {
 	return r.main.put(func(b []byte) []byte { return appendGo(b, id, v, there) })
-}
-
-// open opens the temporary file that an earlier attempt left, or creates a new one.
-func (f *inFile) open() (err error) {
-	f.tmp, f.stays = partName(f.largeFrame, f.to), true
-	f.file, err = openAt(f.dir.fd, f.tmp, unix.O_RDWR|unix.O_CREAT|unix.O_EXCL, 0o600)
-	if errors.Is(err, unix.EEXIST) {
-		if f.reopen() {
-			return nil
-		}
-		f.tmp, f.stays = randomName(), false
-		f.file, err = openAt(f.dir.fd, f.tmp, unix.O_RDWR|unix.O_CREAT|unix.O_EXCL, 0o600)
-	}
-	if err == nil {
-		filelock.Try(f.file)
-	}
-	return err
-}
-
-// reopen opens the temporary file of an earlier attempt. It returns false if other accounts can
-// access the file, or if another copy that is in progress has locked it.
-func (f *inFile) reopen() bool {
-	st, err := statAt(f.dir.fd, f.tmp)
-	if err != nil || kindOf(st) != unix.S_IFREG {
-		return false
-	}
-	file, err := openAt(f.dir.fd, f.tmp, unix.O_RDWR|unix.O_NONBLOCK, 0)
-	if err != nil {
-		return false
-	}
-	st, err = statFile(file)
-	if err != nil || kindOf(st) != unix.S_IFREG || st.Nlink != 1 || int(st.Uid) != os.Geteuid() || permOf(st) != 0o600 ||
-		(st.Size > f.size && file.Truncate(f.size) != nil) ||
-		filelock.Try(file) != nil {
-		file.Close()
-		return false
-	}
-	f.file, f.there = file, blocks(min(st.Size, f.size))
-	return true
-}
-
-// leave closes an unfinished file. It deletes the temporary file unless a retry could usefully resume from it.
-func (f *inFile) leave() {
-	f.file.Close()
-	if f.inPlace || (f.stays && !f.dropped && (f.written >= worthKeeping || f.there*BlockSize >= worthKeeping)) {
-		return
-	}
-	removeAt(f.dir.fd, f.tmp)
 }
 
 // length returns the size of a block in bytes.
@@ -526,5 +467,9 @@ func (f *inFile) place() error {
 	if err != nil {
 		return err
 	}
-	return place(f.dir.fd, f.file, f.tmp, f.to, f.mode, f.mtime, old)
+	if err := place(f.dir.fd, f.file, f.tmp, f.to, f.mode, f.mtime, old); err != nil {
+		return err
+	}
+	f.lock.Close()
+	return nil
 }

@@ -6,8 +6,6 @@ import (
 	"crypto/sha256"
 	"errors"
 	"os"
-
-	"golang.org/x/sys/unix"
 )
 
 // A copy skips an existing file only after comparing hashes. Size and time are not enough: the source may have changed, and a
@@ -170,23 +168,13 @@ func (r *Receiver) answer(q inQuery) error {
 	return err
 }
 
-// hasSizeAndTime reports false if st is nil.
-func hasSizeAndTime(st *unix.Stat_t, size, mtime int64) bool {
-	return st != nil && st.Size == size && mtimeOf(st) == mtime
-}
-
-// isFromEarlierAttempt reports whether this command wrote a file before it lost its connection. Such a file needs no hash.
-func (r *Receiver) isFromEarlierAttempt(st *unix.Stat_t) bool {
-	return r.o.Again && !r.o.Resume && writtenSinceStart(st)
-}
-
 // hashExisting returns nil unless the file exists with the size and time in the query.
 func (r *Receiver) hashExisting(q inQuery) []byte {
 	if q.parent.fd == nil || q.parent.fresh {
 		return nil
 	}
 	old, _ := replaceable(q.parent.fd, q.name) // writing the file reports the error
-	if !hasSizeAndTime(old, q.size, q.mtime) || r.isFromEarlierAttempt(old) {
+	if old == nil || old.Size != q.size || mtimeOf(old) != q.mtime {
 		return nil
 	}
 	file, _, err := openRegularAt(q.parent.fd, q.name)
@@ -223,7 +211,7 @@ func (r *Receiver) countSkipped(size int64) {
 	defer r.mu.Unlock()
 	r.result.Files++
 	r.result.Bytes += size
-	if r.o.Again {
+	if r.o.Resume {
 		r.result.Kept += size
 	}
 	r.bytes += size

@@ -1,13 +1,20 @@
 package filecopy
 
 import (
+	"bytes"
+	"errors"
 	"fmt"
 	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 	"time"
 
+	"pgregory.net/rapid"
+
+	"fleet.example/fleet/contrib/test/tier"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/filelock"
 )
 
 func TestResumedCopySendsOnlyFilesThatDiffer(t *testing.T) {
@@ -31,7 +38,7 @@ func TestResumedCopySendsOnlyFilesThatDiffer(t *testing.T) {
 	a.run(t)
 	put("/from/0", "b", small)
 	put("/to/damaged", "\x00", large)
-	a.resume = true
+	a.again = true
 	a.cut = large + count*100
 	o := a.run(t)
 	if o.sent != nil || o.received != nil || o.result.Files != count+2 || o.result.Kept != large+(count-1)*small {
@@ -54,4 +61,104 @@ func FuzzResumedReceiver(f *testing.F) {
 			t.Errorf("the copy has left its destination: %v", entries)
 		}
 	})
+}
+
+// buildFixedTimes writes one version of a tree whose files all have the same time, as reproducible builds do.
+func buildFixedTimes(t *rapid.T, dir string, sizes []int) {
+	must(t, os.MkdirAll(dir, 0o700))
+	for i, size := range sizes {
+		path := fmt.Sprint(dir, "/", i)
+		content := bytes.Repeat([]byte{rapid.ByteRange('a', 'c').Draw(t, "content")}, size)
+		must(t, errors.Join(os.WriteFile(path, content, 0o600), os.Chtimes(path, time.Time{}, time.Unix(1, 0))))
+	}
+}
+
+// Files change without changing their size or time, and a log grows, both before the copy and between its attempts.
+func TestCutCopyOverOlderVersionEndsEqual(t *testing.T) {
+	tier.Slow(t)
+	rapid.Check(t, func(rt *rapid.T) {
+		dir, clean := scratch(rt)
+		defer clean()
+		sizes := rapid.SliceOfN(rapid.SampledFrom([]int{0, 20, MaxSmall + 1, BlockSize + 1}), 1, 6).Draw(rt, "sizes")
+		a := attempt{from: dir + "/from", to: dir + "/to", as: wire.TreeNamed, sum: XXH64, inPlace: rapid.Bool().Draw(rt, "in place")}
+		buildFixedTimes(rt, a.to, sizes)
+		buildFixedTimes(rt, a.from, sizes)
+		log := bytes.Repeat([]byte("line\n"), worthKeeping/3)
+		must(rt, os.WriteFile(a.from+"/log", log, 0o600))
+		for range rapid.IntRange(1, 3).Draw(rt, "cuts") {
+			a.cut = 1 + rapid.Int64Range(0, 20).Draw(rt, "cut")*100_000 + rapid.Int64Range(0, 99_999).Draw(rt, "more")
+			a.run(t)
+			if partial, _ := filepath.Glob(a.to + "/" + tempName + "*"); len(partial) > 1 {
+				rt.Fatalf("want at most the log's partial file, got %v", partial)
+			}
+			a.again = true
+			switch rapid.IntRange(0, 3).Draw(rt, "change") {
+			case 1:
+				log = append(log, "line\n"...)
+			case 2:
+				log = log[:5] // rotated
+			case 3:
+				buildFixedTimes(rt, a.from, sizes)
+			}
+			must(rt, os.WriteFile(a.from+"/log", log, 0o600))
+		}
+		a.cut = 0
+		if o := a.run(t); o.sent != nil || o.received != nil || len(o.problems) != 0 {
+			rt.Fatalf("want the last attempt to succeed, got %+v", o)
+		}
+		if d := difference(t, a.from, a.to); d != "" {
+			rt.Fatalf("the trees differ after a successful copy: %.200s", d)
+		}
+	})
+}
+
+// interruptLog leaves a partial file for a log, and returns its path.
+func interruptLog(t *testing.T) (a attempt, partial string) {
+	dir := t.TempDir()
+	a = attempt{from: dir + "/from", to: dir + "/to", plain: true, sum: XXH64, cut: 3 << 20}
+	write(t, a.from, strings.Repeat("a", 4<<20), 0o600)
+	a.run(t)
+	left, _ := filepath.Glob(dir + "/" + tempName + "*")
+	if len(left) != 1 {
+		t.Fatalf("want one partial file, got %v", left)
+	}
+	a.cut = 0
+	return a, left[0]
+}
+
+func TestPartialFileIsResumed(t *testing.T) {
+	for name, change := range map[string]func(a attempt, partial string) error{
+		"the source grew": func(a attempt, _ string) error { return os.Truncate(a.from, 5<<20) },
+		"an older fleet left it": func(a attempt, partial string) error {
+			st, _ := os.Stat(a.from)
+			return os.Rename(partial, filepath.Dir(partial)+"/"+olderPartName(largeFrame{size: st.Size(), mtime: st.ModTime().UnixNano()}, "to"))
+		},
+	} {
+		a, partial := interruptLog(t)
+		if err := change(a, partial); err != nil {
+			t.Fatal(err)
+		}
+		o := a.run(t)
+		if left, _ := filepath.Glob(filepath.Dir(partial) + "/" + tempName + "*"); o.received != nil || o.result.Kept < worthKeeping || len(left) > 0 {
+			t.Errorf("%s: want a resumed copy and no partial file, got %+v and %v", name, o, left)
+		}
+	}
+}
+
+func TestPartialFileOfRunningCopyIsLeftAlone(t *testing.T) {
+	a, partial := interruptLog(t)
+	running, err := os.Open(partial)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer running.Close()
+	if err := filelock.Try(running); err != nil {
+		t.Fatal(err)
+	}
+	before, _ := running.Stat()
+	write(t, a.from, "shorter", 0o600)
+	o := a.run(t)
+	if after, err := os.Stat(partial); o.received != nil || err != nil || after.Size() != before.Size() {
+		t.Errorf("want a copy that does not touch the locked file, got %+v, %v", o, err)
+	}
 }

@@ -39,11 +39,7 @@ const (
 // SendOptions configures a Sender.
 type SendOptions struct {
 	Sum Sum // must be the same as the receiver's
-	// Again is true if an earlier attempt of this copy was interrupted.
-	Again bool
-	// Resume must be the same as the receiver's.
-	Resume bool
-	// Skip leaves out the files that the receiver already has. It requires ReceiveOptions.Skip. Resume implies it.
+	// Skip leaves out the files that the receiver already has. It requires ReceiveOptions.Skip.
 	Skip bool
 	// Codec enables compression. It must be set on both sides or on neither.
 	Codec NewCodec
@@ -90,10 +86,6 @@ func NewSender(ctx context.Context, conn net.Conn, src *Source, o SendOptions) *
 	s.compression = newCompression(o.Codec)
 	s.main = newLane(ctx, conn, s.compression)
 	s.lanes = []*lane{s.main}
-	if o.Resume {
-		s.o.Again = false // queries take the place of announcing small files
-		s.o.Skip = true
-	}
 	if s.o.Skip {
 		s.queries = make(chan *outQuery, maxQueries)
 	}
@@ -424,11 +416,9 @@ func (l *leaving) send(s *Sender) error {
 	return s.main.gather(func(b []byte) []byte { return appendID(b, DirUp, l.id) })
 }
 
-// regular queues a regular file. A large file is announced before it is queued. After a lost connection, every
-// file is announced, so that the receiver can skip the files that it already has. d is nil when copying a
-// single file.
+// regular queues a regular file. A large file is announced before it is queued. d is nil when copying a single file.
 func (s *Sender) regular(d *outDir, name string, st *unix.Stat_t) error {
-	if d != nil && st.Size <= MaxSmall && !s.o.Again && !(d.sizeless && mayBeGenerated(st)) {
+	if d != nil && st.Size <= MaxSmall && !(d.sizeless && mayBeGenerated(st)) {
 		if d.found = append(d.found, smallFile{name: name, st: st}); len(d.found) < handful {
 			return nil
 		}

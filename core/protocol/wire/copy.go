@@ -57,10 +57,10 @@ type TreeRequest struct {
 	// answer, so that the files go to the same place.
 	As        string `json:"as,omitempty"`
 	Recursive bool   `json:"recursive,omitempty"` // copies directories too
-	// The "again" field is true if the client is retrying after a lost connection. If the previous attempt
-	// still runs, the agent ends it first.
+	// Again is how older clients mark a retry after a lost connection. Newer ones send Resume instead, because Again makes an
+	// older agent skip files by their size and time alone.
 	Again bool `json:"again,omitempty"`
-	// Resume is true if an earlier command has left this copy unfinished. Files that have arrived are then skipped by their
+	// Resume is true if an earlier attempt left this copy unfinished. Files that have arrived are then skipped by their
 	// checksums. Both sides must support that: see HeaderTreeResume.
 	Resume bool `json:"resume,omitempty"`
 	// Skip leaves out files that the destination already has. Compress lets both sides compress with Zstandard. Each takes
