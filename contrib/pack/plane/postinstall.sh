@@ -29,7 +29,7 @@ if [ -d /run/systemd/system ]; then
   systemctl try-restart depotd.service || echo "cannot restart the depot; see journalctl -u depotd" >&2
 fi
 if [ -f /etc/systemd/system/planed.service ]; then
-  echo "/etc/systemd/system/planed.service overrides the unit of this package. See /usr/share/doc/fleet-plane/docs/reference/versions.md"
+  echo "/etc/systemd/system/planed.service overrides the unit of this package. See /usr/share/doc/fleet-plane/docs/guides/upgrading.md"
 fi
 if [ -f /usr/local/bin/planed ] && [ ! -L /usr/local/bin/planed ]; then
   echo "WARNING: /usr/local/bin/planed hides the program of this package. Remove that installation (make uninstall), and run: planed setup" >&2

@@ -48,7 +48,7 @@ func (w *world) awaitBatch(id, what string, reached func(wire.Batch) bool) (b wi
 	return b
 }
 
-// TestRolloutGuideWorks types the commands of docs/guides/orders.md.
+// TestRolloutGuideWorks types the commands of docs/guides/orders.md twice, because they are safe to repeat.
 func TestRolloutGuideWorks(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
@@ -59,7 +59,8 @@ func TestRolloutGuideWorks(t *testing.T) {
 	}
 	system := *w
 	system.bin = "/bin"
-	r := system.run("sh", "-euc", "cd "+w.dir+"\n"+strings.Join(commands(string(page)), "\n"))
+	once := strings.Join(commands(string(page)), "\n") + "\n"
+	r := system.run("sh", "-euc", "cd "+w.dir+"\n"+once+once)
 	if r.exit != 0 || !strings.Contains(r.out, "upgrade.sh") {
 		t.Fatal(r)
 	}

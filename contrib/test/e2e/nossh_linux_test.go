@@ -44,7 +44,7 @@ func (w *world) followsGuideWithoutSSH(depotDir string) {
 	page := string(text)
 	h := w.host(lab.HostSpec{})
 	w.sh(h, "root", "systemctl disable --now ssh")
-	w.typesSection(page, "Let the machine join")
+	w.typesSection(readMatching(w.t, "../../../docs/guides/machines.md"), "Add a machine without SSH")
 	for _, file := range []string{"fleet-join.sh", "admissions/kiosk.admission"} {
 		if err := h.Put("dana", filepath.Join(w.dir, file), filepath.Base(file), 0o600); err != nil {
 			w.t.Fatal(err)
@@ -55,6 +55,7 @@ func (w *world) followsGuideWithoutSSH(depotDir string) {
 	if out := w.typesSection(page, "Work on it"); !strings.Contains(out, "kiosk: published: Soup of the day: lentils\n") {
 		w.t.Errorf("the output of the script is missing: %s", out)
 	}
+	w.typesSection(page, "Work on it") // the recipe is safe to repeat
 	w.wantFile("reports/kiosk/report.txt", "5 /home/dana/site/menu.txt\n")
 	next := w.repacked("900.0.0")
 	w.with(next, func() { w.typesSection(page, "Keep it up to date") })

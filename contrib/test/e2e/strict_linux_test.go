@@ -25,7 +25,8 @@ func (w *world) runScript(script string) result {
 	return system.run("sh", "-euc", "cd "+w.dir+"\n"+script)
 }
 
-// runsCIRecipes runs the commands of the jobs for GitHub and GitLab in docs/guides/scripts.md.
+// runsCIRecipes runs the commands of the jobs for GitHub and GitLab in docs/guides/scripts.md. Each job runs
+// twice in one directory, and finds a different file there from its earlier run.
 func (w *world) runsCIRecipes() {
 	w.t.Helper()
 	jobs := regexp.MustCompile("(?s)```yaml\n(.*?)```").FindAllString(readMatching(w.t, "../../../docs/guides/scripts.md"), -1)
@@ -33,8 +34,9 @@ func (w *world) runsCIRecipes() {
 		w.t.Fatalf("the guide has %d jobs, want 2", len(jobs))
 	}
 	for _, job := range jobs {
-		line := regexp.MustCompile(`fleet run .*`).FindString(job)
-		r := w.runScript(openPipe + "export FLEET_STRICT=1; rm -f data/moor/today.csv\n" + line + "\ntest -s data/moor/today.csv")
+		line := regexp.MustCompile(`rm -rf .*fleet run .*`).FindString(job)
+		once := line + "\ngrep -x today fetched/moor/today.csv\necho yesterday >fetched/moor/today.csv\n"
+		r := w.runScript(openPipe + "export FLEET_STRICT=1\n" + once + once)
 		if r.exit != 0 || !strings.Contains(job, "FLEET_STRICT: 1") {
 			w.t.Errorf("%s: %s", job, r)
 		}
