@@ -20,6 +20,8 @@ func (a *API) releases(c *call) error {
 	report.Promotions = order.Promotions(found.Releases)
 	report.Rings = a.Member.OthersHave(wire.FeatureRings)
 	report.Bases = a.Member.OthersHave(wire.FeatureBases)
+	report.Swaps = a.Member.OthersHave(wire.FeatureSwaps)
+	report.LeftFailing = found.LeftFailing
 	orders := map[string][]*order.Order{}
 	for _, o := range found.Orders {
 		orders[o.Machine] = append(orders[o.Machine], o)

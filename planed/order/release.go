@@ -189,9 +189,12 @@ func (e *Entry) ConflictsWith(m *machine.Row) bool {
 	return pending.ConflictsWith(m.Name, m.Labels)
 }
 
-// HeedsHealth reports whether the order waits while its version is unhealthy everywhere. An order without a basis does not,
-// because it may be a rollback.
-func (e *Entry) HeedsHealth() bool {
+// HeedsHealth reports whether the order waits while its version is unhealthy everywhere.
+func (e *Entry) HeedsHealth() bool { return e.isRoutine() && !e.Terms.Basis.Inherited }
+
+// isRoutine reports whether a waiting order changes its machine's version, and is not urgent. An order without a basis does
+// not count, because it may be a rollback.
+func (e *Entry) isRoutine() bool {
 	t := &e.Terms
 	spreadsVersion := t.Release != nil && !t.Release.Removes() && !t.Repeats
 	return !e.Claimed && spreadsVersion && t.Basis != nil && !t.Basis.Urgent
@@ -274,7 +277,7 @@ func keepFirstSequence(queue []Entry, now time.Time) {
 		e := &queue[i]
 		e.AwaitsEarlier = e.installsFirst() && slices.ContainsFunc(delayed, func(other *Entry) bool {
 			isEarlier := other.Terms.Release.Name != e.Terms.Release.Name && other.Terms.ReleaseSince < e.Terms.ReleaseSince
-			mustWait := e.HeedsHealth() || other.Outdated || other.beforeItsTime(now)
+			mustWait := e.isRoutine() || other.Outdated || other.beforeItsTime(now)
 			return isEarlier && canSwap(other, e) && mustWait
 		})
 	}

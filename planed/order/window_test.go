@@ -68,3 +68,33 @@ func TestFirstInstallationsKeepTheirSequence(t *testing.T) { // R51
 		}
 	}
 }
+
+func TestReplacementPassesOnlyItsOwnHealthHold(t *testing.T) { // R53
+	for name, c := range map[string]struct {
+		base, app wire.OrderBasis
+		want      string // "" for no order
+	}{
+		"a new machine":                     {},
+		"the old machine ran both":          {base: wire.OrderBasis{Inherited: true}, app: wire.OrderBasis{Inherited: true}, want: "base"},
+		"it ran only the later release":     {app: wire.OrderBasis{Inherited: true}},
+		"a user names it for the later one": {app: wire.OrderBasis{Urgent: true}, want: "app"},
+	} {
+		now := time.Date(2027, 1, 1, 0, 0, 0, 0, time.UTC)
+		var queue []Entry
+		for i, basis := range []wire.OrderBasis{c.base, c.app} {
+			id := []string{"base", "app"}[i]
+			terms := Terms{InTurn: true, ReleaseSince: int64(i), Release: &wire.ReleaseMark{Name: id, Version: "v1", Number: 1}, Basis: &basis}
+			e := Entry{Number: uint64(i + 1), ID: id, ExpiresAt: now.Add(time.Hour), Terms: terms}
+			e.Unhealthy = e.HeedsHealth() // both versions fail everywhere
+			queue = append(queue, e)
+		}
+		Arrange(queue, now)
+		got := ""
+		if i := Next(queue, Claim{Idle: true}, now); i >= 0 {
+			got = queue[i].ID
+		}
+		if got != c.want {
+			t.Errorf("%s: the machine gets the order %q, want %q", name, got, c.want)
+		}
+	}
+}

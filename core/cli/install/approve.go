@@ -152,7 +152,7 @@ func (opts *approveOptions) approveCode(ctx context.Context, plane keyring.Admit
 		err = cmp.Or(err, p.Admissions().EndApproval(code.Short))
 		// If no name was given, the machine will suggest its host name in its first check.
 		m := wire.Machine{ID: did.Machine, Name: cmp.Or(did.Name, waits.Report.Host), Owner: did.Owner}
-		old := newReplacer(factory.CallOf(c), p, plane.Client, asker(c, opts.yes, func() {}))
+		old := newReplacer(factory.CallOf(c), p, plane.Client, asker(c, opts.yes, func() {}), &opts.catchUp)
 		err = cmp.Or(old.settle(ctx, m, install.Options{Name: n.name}, c.Notef), err)
 		opts.catchUp.AwaitJoin = func(ctx context.Context) { awaitFirstCheck(ctx, plane, m) }
 		sendListAndReleases(ctx, plane, &opts.catchUp, []lookup.Machine{{ID: m.ID, Name: did.Name}})

@@ -254,7 +254,7 @@ func (opts *installOptions) installOne(ctx context.Context, e *installenv.Env, c
 		}
 	}
 	installer.Agree = asker(c.Call, opts.yes, progress.Done)
-	namesakes := newReplacer(c, plane, client, installer.Agree)
+	namesakes := newReplacer(c, plane, client, installer.Agree, &opts.catchUp)
 	namesakes.moves = moves
 
 	doc, err := installer.Install(ctx, o)

@@ -9,7 +9,6 @@ import (
 
 	"fleet.example/fleet/core/cli/support/installenv"
 	"fleet.example/fleet/core/cli/support/planeops"
-	"fleet.example/fleet/core/cli/support/releasecmd"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/install"
@@ -32,9 +31,8 @@ var manyHosts = fanout.Spec{Does: "install", Previews: true}
 // (R5). Names and labels that the file omits are left unchanged. A run that fails halfway can be repeated.
 type hostsRun struct {
 	replacer
-	env     *installenv.Env
-	byHost  map[string][]localstate.Link
-	catchUp *releasecmd.CatchUp
+	env    *installenv.Env
+	byHost map[string][]localstate.Link
 }
 
 // installMany installs on every host of the file or the command line, and prints the results. base holds the options for all hosts.
@@ -69,7 +67,7 @@ func (opts *installOptions) installMany(ctx context.Context, e *installenv.Env, 
 		todo[label] = one // each host is listed once, because parseHosts refuses duplicates
 		list = append(list, lookup.Machine{Name: label})
 	}
-	r := hostsRun{newReplacer(e.Call, p, client, nil), e, map[string][]localstate.Link{}, &opts.catchUp}
+	r := hostsRun{newReplacer(e.Call, p, client, nil, &opts.catchUp), e, map[string][]localstate.Link{}}
 	r.moves = moves
 	for _, l := range r.links {
 		r.byHost[l.Host] = append(r.byHost[l.Host], l)

@@ -205,7 +205,7 @@ func (n newcomer) retireOld(ctx context.Context, plane keyring.Admitter) {
 
 // asideName returns the name for a replaced machine. The name comes last, so that a pattern such as kiosk-* no longer matches.
 func asideName(name, id string) string {
-	aside := "old-" + id[len(id)-4:] + "-" + name
+	aside := naming.ReplacedPrefix(id) + name
 	if checkNaming(aside, nil) != nil {
 		return "old-" + id
 	}

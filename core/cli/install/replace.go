@@ -49,12 +49,13 @@ type replacer struct {
 	moves map[string]localstate.Link
 	// beforeDelete records the versions that the old machine has proved.
 	beforeDelete func(context.Context)
+	catchUp      *releasecmd.CatchUp
 }
 
-func newReplacer(c *factory.Call, p *localstate.Plane, client *planeclient.Client, prompt question) replacer {
+func newReplacer(c *factory.Call, p *localstate.Plane, client *planeclient.Client, prompt question, catchUp *releasecmd.CatchUp) replacer {
 	var once sync.Once // the hosts of one command are installed concurrently
 	record := func(ctx context.Context) { once.Do(func() { releasecmd.RecordVerdicts(ctx, c, "") }) }
-	return replacer{plane: p, client: client, links: planeops.KnownLinks(p), ask: prompt, beforeDelete: record}
+	return replacer{plane: p, client: client, links: planeops.KnownLinks(p), ask: prompt, beforeDelete: record, catchUp: catchUp}
 }
 
 // settle resolves name clashes between the new machine m and existing machines. If m appears to be a reinstall
@@ -80,6 +81,7 @@ func (r replacer) settle(ctx context.Context, m wire.Machine, o install.Options,
 			continue
 		}
 		r.beforeDelete(ctx)
+		r.catchUp.NoteReinstall(m.ID, old.Machine)
 		if o.Host != "" {
 			if err := r.inherit(ctx, m, old.Machine, o.Labels, notef); err != nil {
 				return fmt.Errorf("%s is admitted, but fleet cannot give it the labels of %s: %w", m.ID, old.ID, err)

@@ -62,8 +62,15 @@ func runRename(ctx context.Context, c *factory.Call, via reach.Reach, opts renam
 		return err
 	}
 	former := m.Name
+	signed, err := plane.Entries().Get(m.ID)
+	if err != nil {
+		return err
+	}
 	m, err = planeops.Rename(ctx, plane, client, m.ID, opts.name)
 	if err != nil {
+		return err
+	}
+	if err := relabelDeleted(c.Factory.Dirs, plane, signed, opts.name); err != nil {
 		return err
 	}
 	if err := relabelReplaced(ctx, plane, client, former, opts.name); err != nil {
@@ -106,6 +113,27 @@ func relabelReplaced(ctx context.Context, plane *localstate.Plane, client *plane
 			continue
 		}
 		if err := plane.Changes().NoteLabels(old.ID, req); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// relabelDeleted keeps the releases of deleted machines with the machine that has taken their place, whose entry before the
+// rename is "former". A machine that chose its own name has taken nobody's place.
+func relabelDeleted(dirs localstate.Dirs, plane *localstate.Plane, former localstate.TeamEntry, name string) error {
+	if !plane.Team().Mode().HasChain() || former.Name == "" || former.Name == name || former.HasOwnName() {
+		return nil
+	}
+	places, err := dirs.DeletedPlaces(plane.Team())
+	if err != nil {
+		return err
+	}
+	for id, place := range places {
+		if place != former.Name {
+			continue
+		}
+		if err := plane.Changes().NoteLabels(id, wire.LabelRequest{Set: map[string]string{naming.ReplacedLabel: name}}); err != nil {
 			return err
 		}
 	}

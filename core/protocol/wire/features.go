@@ -46,6 +46,8 @@ const (
 	FeatureWeekdays = "weekdays"
 	// FeatureBases means that a plane keeps an OrderBasis and an OrderCancellation, and applies OrderWaitsHealth.
 	FeatureBases = "bases"
+	// FeatureSwaps means that a plane knows OrderBasis.Inherited.
+	FeatureSwaps = "swaps"
 )
 
 // featureUse says which programs of this version have a feature, and how they negotiate it.
@@ -87,6 +89,7 @@ var features = []struct {
 	{FeatureDismissals, inPlane | inAllReplicas},
 	{FeatureWeekdays, inAgent | inPlane | inOrders | inAllReplicas},
 	{FeatureBases, inPlane | inAllReplicas},
+	{FeatureSwaps, inPlane | inAllReplicas},
 }
 
 // These lists come from the table. Nobody may change them.

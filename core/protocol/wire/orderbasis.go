@@ -5,6 +5,9 @@ package wire
 type OrderBasis struct {
 	// Urgent means that the order is a rollback, or that a person has named the machine. OrderWaitsHealth never holds it.
 	Urgent bool `json:"urgent,omitempty"`
+	// Inherited means that the machine replaces one that ran this version. OrderWaitsHealth does not hold the order, but
+	// everything else does. It needs FeatureSwaps.
+	Inherited bool `json:"inherited,omitempty"`
 	// Hotfix means that a person has overridden the machine's freeze.
 	Hotfix bool `json:"hotfix,omitempty"`
 	// SetUp means that the order is a part of the machine's first set-up.

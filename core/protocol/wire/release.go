@@ -274,6 +274,11 @@ type ReleaseReport struct {
 	Rings bool `json:"rings,omitempty"`
 	// Bases means that the plane has FeatureBases.
 	Bases bool `json:"bases,omitempty"`
+	// Swaps means that the plane has FeatureSwaps.
+	Swaps bool `json:"swaps,omitempty"`
+	// LeftFailing has, by release, the numbers of the versions that a machine gave up while their check was failing, and that no
+	// machine has passed since.
+	LeftFailing map[string][]int64 `json:"left_failing,omitempty"`
 	// Machines has every machine, also those without a release.
 	Machines []ReleaseMachine `json:"machines"`
 }

@@ -36,6 +36,9 @@ const OwnName = "name"
 // ReplacedLabel marks a machine whose place another one has taken. No release selects such a machine.
 const ReplacedLabel = "replaced-by"
 
+// ReplacedPrefix returns the text that a replacement puts in front of the name of the old machine with this ID.
+func ReplacedPrefix(id string) string { return "old-" + id[max(0, len(id)-4):] + "-" }
+
 // CheckName validates a machine's name.
 func CheckName(name string) error {
 	if err := wire.CheckName(name); err != nil {

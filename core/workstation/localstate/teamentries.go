@@ -1,11 +1,14 @@
 package localstate
 
 import (
+	"cmp"
 	"maps"
+	"strings"
 
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/text/naming"
+	"fleet.example/fleet/core/workstation/teamdir"
 )
 
 // Entries gives access to the team's signed entries for machines.
@@ -39,6 +42,19 @@ func (s Entries) Get(machine string) (TeamEntry, error) {
 		return TeamEntry{}, err
 	}
 	return TeamEntry{machine, m.Name, m.Labels}, err
+}
+
+// DeletedPlaces returns, by the ID of each deleted machine, the name under which another machine takes its place: the name of its
+// replacement, or else its own last name. v is the plane's team.
+func (d Dirs) DeletedPlaces(v *teamdir.View) (map[string]string, error) {
+	machines, err := d.TeamMachines(v)
+	places := map[string]string{}
+	for _, m := range machines {
+		if m.Deleted { // an older fleet stores no label, but the name still shows a replacement
+			places[m.ID] = cmp.Or(m.Labels[naming.ReplacedLabel], strings.TrimPrefix(m.Name, naming.ReplacedPrefix(m.ID)))
+		}
+	}
+	return places, err
 }
 
 // HasOwnName reports whether the machine chose its own name, and no user has confirmed it yet.

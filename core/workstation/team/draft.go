@@ -76,7 +76,10 @@ func (d *draft) apply(ctx context.Context, change localstate.TeamChange) error {
 	}
 	m := d.machines[id]
 	if change.Kind == localstate.ChangeDeleted || m.Deleted { // a deletion is final, because the plane never reuses an ID
-		*m = teamdir.Machine{Header: m.Header, ID: id, Name: m.Name, Deleted: true}
+		if change.Kind == localstate.ChangeLabel {
+			setLabel(m, change)
+		}
+		*m = m.AsDeleted()
 		return nil
 	}
 	address, err := d.plane.Machines().Address(id)

@@ -12,6 +12,7 @@ import (
 
 	"fleet.example/fleet/core/protocol/machinekey"
 	"fleet.example/fleet/core/protocol/teamlist"
+	"fleet.example/fleet/core/text/naming"
 )
 
 const (
@@ -135,7 +136,7 @@ func (m *Machine) copyLabel(from *Machine, name string) {
 func changeOf(was, next Machine) machineChange {
 	all := []string{partName, partLink, partKey, partAddress, partDeleted}
 	if next.Deleted {
-		all = []string{partDeleted}
+		all = []string{partDeleted, partLabel + naming.ReplacedLabel}
 	}
 	for _, key := range slices.Concat(slices.Sorted(maps.Keys(was.Labels)), slices.Sorted(maps.Keys(next.Labels))) {
 		if !next.Deleted && !slices.Contains(all, partLabel+key) {
@@ -244,7 +245,7 @@ func (r *reader) readChanges() {
 	r.noteLapsed()
 	for id, m := range r.next.Machines {
 		if m.Value.Deleted {
-			m.Value = Machine{ID: id, Name: m.Value.Name, Deleted: true}
+			m.Value = m.Value.AsDeleted()
 			r.next.Machines[id] = m
 		}
 	}

@@ -14,6 +14,7 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/ssh/sshconfig"
 	"fleet.example/fleet/core/ssh/sshlink"
+	"fleet.example/fleet/core/text/naming"
 	"fleet.example/fleet/core/text/printable"
 )
 
@@ -37,6 +38,14 @@ type Machine struct {
 	JoinKey     machinekey.Public `toml:"join_key,omitempty" json:"join_key,omitempty"`
 	Link        *Link             `toml:"link,omitempty" json:"link,omitempty"`
 	Pins        []Pin             `toml:"pin,omitempty" json:"pins,omitempty"` // of the machine and of its jump hosts
+}
+
+// AsDeleted returns what remains of a deleted machine. Releases use its name and its label for replacements to find the
+// machine that has taken its place.
+func (m *Machine) AsDeleted() Machine {
+	deleted := Machine{Header: m.Header, ID: m.ID, Name: m.Name, Deleted: true}
+	deleted.copyLabel(m, partLabel+naming.ReplacedLabel)
+	return deleted
 }
 
 // Link is an SSH destination that works for every member, regardless of their SSH configuration. It supports only a

@@ -281,6 +281,7 @@ func (s *Ledger) findReleases(ctx context.Context, by machine.By, now time.Time)
 			return err
 		}
 		found.Closed = map[string]bool{}
+		found.LeftFailing = map[string][]int64{}
 		err = each(t, Releases, func(_ string, r order.Release) error {
 			found.Releases = append(found.Releases, r)
 			batch, err := book.batch(r.Batch)
@@ -291,6 +292,11 @@ func (s *Ledger) findReleases(ctx context.Context, by machine.By, now time.Time)
 			found.Closed[r.Latest.Release.Name] = batch.Closed != ""
 			return err
 		})
+		for _, r := range found.Releases {
+			if numbers := leftFailing(t, r.Latest.Release.Name); numbers != nil {
+				found.LeftFailing[r.Latest.Release.Name] = numbers
+			}
+		}
 		stale = book.stale()
 		return err
 	})

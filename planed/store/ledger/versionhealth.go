@@ -56,20 +56,23 @@ const maxLeftFailing = 32
 func leftFailingKey(release string) []byte { return []byte(release + "/left") }
 
 // leftFailing returns the numbers of a release's versions with releasestate.Health.LeftFailing, oldest first.
-func leftFailing(t Reader, release string) []string {
-	return strings.Fields(string(t.Get(VersionHealth, leftFailingKey(release))))
+func leftFailing(t Reader, release string) (numbers []int64) {
+	for word := range strings.FieldsSeq(string(t.Get(VersionHealth, leftFailingKey(release)))) {
+		number, _ := strconv.ParseInt(word, 10, 64) // no version has the number 0
+		numbers = append(numbers, number)
+	}
+	return numbers
 }
 
 // setLeftFailing updates releasestate.Health.LeftFailing. It ignores releases that the plane does not know, so that
 // machines cannot fill the table.
 func (t *tx) setLeftFailing(mark wire.ReleaseMark, left bool) {
 	numbers := leftFailing(t.Tx, mark.Name)
-	number := strconv.FormatInt(mark.Number, 10)
-	switch i := slices.Index(numbers, number); {
+	switch i := slices.Index(numbers, mark.Number); {
 	case !left && i >= 0:
 		numbers = slices.Delete(numbers, i, i+1)
 	case left && i < 0 && t.Get(Releases, []byte(mark.Name)) != nil:
-		numbers = append(numbers[max(0, len(numbers)+1-maxLeftFailing):], number)
+		numbers = append(numbers[max(0, len(numbers)+1-maxLeftFailing):], mark.Number)
 	default:
 		return
 	}
@@ -77,7 +80,11 @@ func (t *tx) setLeftFailing(mark wire.ReleaseMark, left bool) {
 		t.Delete(VersionHealth, leftFailingKey(mark.Name))
 		return
 	}
-	t.Put(VersionHealth, leftFailingKey(mark.Name), []byte(strings.Join(numbers, " ")))
+	var words []string
+	for _, number := range numbers {
+		words = append(words, strconv.FormatInt(number, 10))
+	}
+	t.Put(VersionHealth, leftFailingKey(mark.Name), []byte(strings.Join(words, " ")))
 }
 
 // trackDepartures remembers the versions that a machine gives up while failing, and forgets those that pass.
@@ -99,7 +106,7 @@ func (b *book) heldForHealth(mark wire.ReleaseMark) (held bool, err error) {
 	if held, known := b.unhealthy[mark]; known {
 		return held, nil
 	}
-	health := releasestate.Health{LeftFailing: slices.Contains(leftFailing(b, mark.Name), strconv.FormatInt(mark.Number, 10))}
+	health := releasestate.Health{LeftFailing: slices.Contains(leftFailing(b, mark.Name), mark.Number)}
 	if health.Fails, err = hasWitness(b, mark, true); err != nil {
 		return false, err
 	}

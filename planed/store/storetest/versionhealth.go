@@ -1,6 +1,7 @@
 package storetest
 
 import (
+	"slices"
 	"testing"
 
 	"fleet.example/fleet/core/protocol/wire"
@@ -92,6 +93,9 @@ func healthHoldOutlastsRemovalOfFailingMachine(t *testing.T, f Fixture) { // R53
 			t.Fatal(err)
 		}
 		r.waits(late, id, wire.OrderWaitsHealth)
+		if found, err := r.s.Releases(t.Context(), Owner, r.now); err != nil || !slices.Equal(found.LeftFailing[id], []int64{mark.Number}) {
+			t.Errorf("the report should list %s as left while failing, but has %v, %v", mark, found.LeftFailing, err)
+		}
 		if _, err := r.s.CancelOrder(t.Context(), late.ID, id, wire.OrderOutdated, Owner, r.now); err != nil {
 			t.Fatal(err)
 		}

@@ -37,9 +37,10 @@ type CatchUp struct {
 	// AwaitJoin, if set, waits for the first check of the machines. Until then, the plane takes their agents for too old.
 	AwaitJoin func(context.Context)
 
-	mu       sync.Mutex
-	machines map[string]bool
-	changes  map[string][]wire.FieldChange // by the ID of the machine
+	mu          sync.Mutex
+	machines    map[string]bool
+	reinstalled map[string][]wire.MachineRelease // see planner.Request
+	changes     map[string][]wire.FieldChange    // by the ID of the machine
 }
 
 // Add notes the ID of a machine for Leave. It is safe for concurrent use.
@@ -50,6 +51,16 @@ func (o *CatchUp) Add(machine string) {
 		o.machines = map[string]bool{}
 	}
 	o.machines[machine] = true
+}
+
+// NoteReinstall remembers the versions of the old machine that a command deletes in favor of a new one. It is safe for concurrent use.
+func (o *CatchUp) NoteReinstall(machine string, old wire.Machine) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if o.reinstalled == nil {
+		o.reinstalled = map[string][]wire.MachineRelease{}
+	}
+	o.reinstalled[machine] = old.Releases
 }
 
 // CatchUpHelp explains CatchUp in the help of a command.
@@ -125,7 +136,7 @@ func (o *CatchUp) sync(ctx context.Context, c *factory.Call, via reach.Reach) ([
 	if b == nil {
 		return nil, err
 	}
-	opts := release.Sync{Prunes: true, Request: planner.Request{WithEach: o.WithEach, Only: o.machines}}
+	opts := release.Sync{Prunes: true, Request: planner.Request{WithEach: o.WithEach, Only: o.machines, Reinstalled: o.reinstalled}}
 	if change := o.Labels; change != nil {
 		b.NoteUnknownFreeze(change.Set)
 		opts.ChangedLabels = append(slices.Collect(maps.Keys(change.Set)), change.Remove...)

@@ -25,8 +25,13 @@ type Release struct {
 	HasRings      bool     // the team is upgraded
 	PlaneHasRings bool     // see wire.FeatureRings
 	PlaneHasBases bool     // see wire.FeatureBases
+	PlaneHasSwaps bool     // see wire.FeatureSwaps
+	LeftFailing   []int64  // see wire.ReleaseReport
 	Rights        Rights
 	Machines      []*Machine // all of the team, sorted by name
+	// Absent has, by ID, the team's machines that are deleted or that the plane does not list. The value is the name under which
+	// another machine takes the place.
+	Absent map[string]string
 }
 
 // Revision is one element of a release's chain: a version, a promotion, new entries or the removal. A promotion has its own

@@ -9,6 +9,9 @@ import (
 
 // A revision records the IDs of the machines that it names. Reading it translates those names to the current ones, so no
 // other code needs to know about renames.
+//
+// The invariant: a recorded name stands for one place, whatever happens to the names. The place belongs to the recorded machine,
+// then to its replacement, and after a deletion to the next machine with the deleted machine's last name.
 
 // idsNamedBy returns Body.MachineIDs for a selection.
 func (r *Release) idsNamedBy(s Selection) map[string]string {
@@ -19,6 +22,11 @@ func (r *Release) idsNamedBy(s Selection) map[string]string {
 		}
 	}
 	ids := map[string]string{}
+	for id, name := range r.Absent {
+		if named[name] {
+			ids[name] = max(ids[name], id) // all of them lead to the same place
+		}
+	}
 	for _, m := range r.Machines {
 		if named[m.Name] && !m.hasOwnName() {
 			ids[m.Name] = m.ID
@@ -27,25 +35,18 @@ func (r *Release) idsNamedBy(s Selection) map[string]string {
 	return ids
 }
 
-// followRenames returns the selection with the current names of the machines in ids. A former name stays only if another
-// machine has taken it.
+// followRenames returns the selection with the current names of the places in ids.
 func (r *Release) followRenames(s Selection, ids map[string]string) Selection {
 	if len(ids) == 0 {
 		return s
 	}
 	current := map[string]string{}
-	taken := map[string]bool{}
 	for _, m := range r.Machines {
 		current[m.ID] = m.selectedAs()
-		taken[m.Name] = true
 	}
 	follow := func(names []string) (followed []string) {
 		for _, name := range names {
-			now := cmp.Or(current[ids[name]], name)
-			if now != name && taken[name] {
-				followed = append(followed, name)
-			}
-			followed = append(followed, now)
+			followed = append(followed, cmp.Or(current[ids[name]], r.Absent[ids[name]], name))
 		}
 		return followed
 	}

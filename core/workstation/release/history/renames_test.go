@@ -16,19 +16,24 @@ func TestVersionFollowsRenamedMachines(t *testing.T) { // R53
 		first      string // the new names of the machines a and b
 		second     string
 		replacedBy string // the label of the first machine
+		deleted    bool   // the first machine, whose name is then that of its place
 		withoutIDs bool
 		newEntries bool
 		want       string
 	}{
-		"unchanged":            {selection: "/a", first: "a", second: "b", want: "a: [a]"},
-		"renamed":              {selection: "/a", first: "x", second: "b", want: "x: [x]"},
-		"former name is taken": {selection: "/a", first: "x", second: "a", want: "a x: [x a]"},
-		"exception":            {selection: "//a", first: "x", second: "b", want: "all except x: [b]"},
-		"pattern":              {selection: "/a*", first: "x", second: "b", want: "a*: []"},
-		"replaced":             {selection: "/a", first: "old", second: "a", replacedBy: "a", want: "a: [a]"},
-		"replacement renamed":  {selection: "/a", first: "old", second: "x", replacedBy: "x", want: "x: [x]"},
-		"older publisher":      {selection: "/a", first: "x", second: "b", withoutIDs: true, want: "a: []"},
-		"entries keep names":   {selection: "/a", first: "x", second: "b", newEntries: true, want: "a: []"},
+		"unchanged":                 {selection: "/a", first: "a", second: "b", want: "a: [a]"},
+		"renamed":                   {selection: "/a", first: "x", second: "b", want: "x: [x]"},
+		"former name is taken":      {selection: "/a", first: "x", second: "a", want: "x: [x]"},
+		"exception":                 {selection: "//a", first: "x", second: "b", want: "all except x: [b]"},
+		"pattern":                   {selection: "/a*", first: "x", second: "b", want: "a*: []"},
+		"replaced":                  {selection: "/a", first: "old", second: "a", replacedBy: "a", want: "a: [a]"},
+		"replacement renamed":       {selection: "/a", first: "old", second: "x", replacedBy: "x", want: "x: [x]"},
+		"former exception is taken": {selection: "//a", first: "x", second: "a", want: "all except x: [a]"},
+		"reinstalled":               {selection: "/a", first: "a", second: "a", deleted: true, want: "a: [a]"},
+		"renamed and deleted":       {selection: "/a", first: "x", second: "a", deleted: true, want: "x: []"},
+		"exception is reinstalled":  {selection: "//a", first: "x", second: "x", deleted: true, want: "all except x: []"},
+		"older publisher":           {selection: "/a", first: "x", second: "b", withoutIDs: true, want: "a: []"},
+		"entries keep names":        {selection: "/a", first: "x", second: "b", newEntries: true, want: "a: []"},
 	} {
 		first, second := &history.Machine{ID: "m_1", Name: "a"}, &history.Machine{ID: "m_2", Name: "b"}
 		r := &history.Release{Name: "till", Rights: historytest.Rights, Machines: []*history.Machine{first, second}}
@@ -40,6 +45,10 @@ func TestVersionFollowsRenamedMachines(t *testing.T) { // R53
 		first.Name, second.Name = c.first, c.second
 		if c.replacedBy != "" {
 			first.Labels = map[string]string{"replaced-by": c.replacedBy}
+		}
+		if c.deleted {
+			r.Machines = r.Machines[1:]
+			r.Absent = map[string]string{first.ID: first.Name}
 		}
 		if c.withoutIDs {
 			body.MachineIDs = nil

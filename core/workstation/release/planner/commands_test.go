@@ -46,7 +46,8 @@ func selectionOf(words []string) *history.Selection {
 // play runs commands with semicolons between them. It returns what the last command has done, or the code of its error.
 func (tm *team) play(story string) string {
 	commands := map[string]func(command) error{"publish": tm.publish, "promote": tm.promote, "back": tm.back, "retry": tm.retry,
-		"sync": tm.sync, "again": tm.again, "ls": tm.list, "label": tm.label, "rename": tm.rename, "set": tm.setVersion}
+		"sync": tm.sync, "again": tm.again, "ls": tm.list, "label": tm.label, "rename": tm.rename, "set": tm.setVersion,
+		"swap": tm.swap, "delete": tm.delete, "join": tm.join}
 	for line := range strings.SplitSeq(story, ";") {
 		words := strings.Fields(line)
 		if len(words) == 0 {
@@ -74,6 +75,7 @@ func (tm *team) play(story string) string {
 func (tm *team) publish(c command) error {
 	r := tm.r
 	draft := Publication{Version: c.words[0], Machines: *cmp.Or(selectionOf(c.words[1:]), &history.Selection{Selector: "role=kiosk"}), Only: c.has("only")}
+	draft.Machines.Except = strings.Fields(c.flags["except"])
 	draft.Scope = []byte(draft.Machines.String())
 	draft.WindowChosen = c.has("window")
 	work := &history.Body{Work: orderspec.Work{Argv: []wire.Exact{"deploy"}}, Machines: draft.Machines}
@@ -204,7 +206,7 @@ func (tm *team) again(c command) error {
 }
 
 var reasonNames = map[Reason]string{NotSelected: "unselected", VersionCancelled: "cancelled", Frozen: "frozen", ForeignEntry: "foreign",
-	ReplacedEntry: "replaced", OtherWindow: "window", OtherAuthor: "author", Asked: "asked", HeldByPlane: "held"}
+	ReplacedEntry: "replaced", OtherWindow: "window", OtherAuthor: "author", Asked: "asked", HeldByPlane: "held", Inherited: "inherited"}
 
 // runSync stops after the step that --cut names: "copies" or "cancellations".
 func (tm *team) runSync(req Request, c command) error {
@@ -291,11 +293,6 @@ func (tm *team) label(c command) error {
 	return nil
 }
 
-func (tm *team) rename(c command) error {
-	tm.machine(c.words[0]).Name = c.words[1]
-	return nil
-}
-
 // setVersion takes the number of a revision, and a state or one of the words below.
 func (tm *team) setVersion(c command) error {
 	r, v := tm.r, tm.revision(c.words[0])
@@ -363,6 +360,9 @@ func (tm *team) changeMachines(c command) {
 			m.Report.Rings = false
 		case "old-plane":
 			tm.r.PlaneHasRings, tm.r.PlaneHasBases = false, false
+			tm.r.PlaneHasSwaps = false
+		case "left-failing":
+			tm.r.LeftFailing = append(tm.r.LeftFailing, tm.revision(c.flags["version"]).Number)
 		case "old-team":
 			tm.r.HasRings = false
 		case "no-basis":

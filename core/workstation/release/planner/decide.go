@@ -23,6 +23,8 @@ type Request struct {
 	ChangedLabels []string
 	// FormerName is the name that the command has just taken from the machine in Only, or "".
 	FormerName string
+	// Reinstalled has, by ID, the versions of the machine that the command has just deleted in favor of this one.
+	Reinstalled map[string][]wire.MachineRelease
 }
 
 // Concerns reports whether the request is for a machine.
@@ -45,11 +47,12 @@ type Planner struct {
 	all         history.Candidates
 	memberships history.Candidates            // nil if no machine may leave
 	health      map[int64]releasestate.Health // see healthOf
+	replaced    map[string][]int64            // see replacedVersions
 }
 
 // New returns the planner for a release, at the time at which the release was read.
 func New(r *history.Release, req Request) *Planner {
-	return &Planner{Request: req, r: r, all: r.Candidates(), memberships: memberships(r), health: healthOf(r)}
+	return &Planner{Request: req, r: r, all: r.Candidates(), memberships: memberships(r), health: healthOf(r), replaced: replacedVersions(r)}
 }
 
 // Reason says why a machine gets or loses an order. The package's doc has the rule for each value.
@@ -65,6 +68,7 @@ const (
 	OtherWindow      Reason = "the machine has another window"
 	OtherAuthor      Reason = "the version has another author"
 	HeldByPlane      Reason = "the machine's name or labels changed"
+	Inherited        Reason = "the machine replaces one that ran this version"
 )
 
 // Reasons for an order. Asked, ReplacedEntry, OtherAuthor and NotSelected can have both effects.

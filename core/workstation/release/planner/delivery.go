@@ -20,8 +20,9 @@ type Delivery struct {
 	// Repeats means that the machines have this number already, so that the batch says nothing about the version.
 	Repeats bool
 	// Typed is the selection that a person has given. A machine that it names gets its order in spite of a freeze.
-	Typed history.Selection
-	again *history.Selection // see Request.Again
+	Typed     history.Selection
+	again     *history.Selection // see Request.Again
+	inherited map[string]bool    // by ID; see Planner.inherits
 
 	Options
 	FromDraft       bool // the command line has the files of the version

@@ -23,6 +23,7 @@
 //	the machine's window has changed since it was signed                OtherWindow
 //	a member has become the version's author                            OtherAuthor
 //	the plane holds it for any other change of the name or labels       HeldByPlane
+//	it waits for the health of a version that the replaced machine ran  Inherited
 //
 // It then adds the orders that the machine lacks (decide.go). It repeats a failed order only on request.
 //
@@ -41,5 +42,6 @@
 //
 //  1. A machine gets only the current entry of its name or its present labels, or else no order (entrychoice.go, moves.go).
 //  2. A freeze and a window hold, except in a first set-up. The preview names each override (freeze.go).
-//  3. The order of a version that is unhealthy everywhere waits, unless it is urgent or a repair (health.go).
+//  3. The order of a version that is unhealthy everywhere waits, unless it is urgent, a repair, or for the replacement of
+//     a machine that ran the version (health.go).
 package planner

@@ -130,10 +130,13 @@ func (p *Preview) AddExceptions(r *history.Release, d *Delivery) {
 		return
 	}
 	warning := fmt.Sprintf("warning: %s failed its health check, and no machine passes it", mark)
-	if held := names(func(m *history.Machine) bool { return !d.isUrgent(m) }); held != "" && r.PlaneHasBases {
+	if held := names(func(m *history.Machine) bool { return !d.isUrgent(m) && !d.inherited[m.ID] }); held != "" && r.PlaneHasBases {
 		warning += ", so the orders of " + held + " wait; to see what to do, run: fleet"
 	}
 	p.Warnings = append(p.Warnings, warning)
+	if heirs := names(func(m *history.Machine) bool { return d.inherited[m.ID] }); heirs != "" {
+		p.Warnings = append(p.Warnings, fmt.Sprintf("%s goes to %s despite its health check, because the replaced hardware ran it", mark, heirs))
+	}
 }
 
 // FrozenEffect describes a machine that a freeze keeps from its order.

@@ -40,6 +40,8 @@ func (p *Planner) whyOutdated(m *history.Machine, o wire.OrderRecord) Reason {
 		return OtherAuthor
 	case releasestate.IsHeldAsOutdated(o):
 		return HeldByPlane
+	case p.isHeldInVain(m, o):
+		return Inherited
 	}
 	return ""
 }
@@ -106,6 +108,7 @@ func (p *Planner) hasOtherAuthor(o wire.OrderRecord) bool {
 func (d *Delivery) Basis(r *history.Release, m *history.Machine) *wire.OrderBasis {
 	return &wire.OrderBasis{
 		Urgent:      d.isUrgent(m),
+		Inherited:   d.inherited[m.ID],
 		Hotfix:      d.breaksFreeze(r, m),
 		SetUp:       r.IsSettingUp(m),
 		WindowLabel: m.Labels[releasestate.WindowLabel],

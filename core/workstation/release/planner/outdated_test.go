@@ -34,7 +34,7 @@ func (ref *referee) recheck() {
 				o.WaitsFor = []string{wire.OrderOutdated}
 				return
 			}
-			if !repeats && !o.Basis.Urgent && health[o.Release.Number].Holds() {
+			if !repeats && !o.Basis.Urgent && !o.Basis.Inherited && health[o.Release.Number].Holds() {
 				o.WaitsFor = []string{wire.OrderWaitsHealth}
 			}
 			ref.checkClaim(m, *o)
@@ -45,7 +45,13 @@ func (ref *referee) recheck() {
 // trackHealth returns what the plane knows about each version's check.
 func (ref *referee) trackHealth() map[int64]releasestate.Health {
 	health := map[int64]releasestate.Health{}
-	for _, m := range ref.r.Machines {
+	for id, before := range ref.reported {
+		if !slices.ContainsFunc(ref.inService(), func(m *history.Machine) bool { return m.ID == id }) {
+			ref.leftFailing[before.Number] = before.Unhealthy
+			delete(ref.reported, id)
+		}
+	}
+	for _, m := range ref.inService() {
 		before, has := ref.reported[m.ID], m.Installed("till")
 		if before.Number != has.Number {
 			ref.leftFailing[before.Number] = before.Unhealthy
@@ -57,7 +63,11 @@ func (ref *referee) trackHealth() map[int64]releasestate.Health {
 		h := health[has.Number]
 		health[has.Number] = releasestate.Health{Passes: h.Passes || !has.Unhealthy, Fails: h.Fails || has.Unhealthy}
 	}
+	ref.r.LeftFailing = nil
 	for number, left := range ref.leftFailing {
+		if left {
+			ref.r.LeftFailing = append(ref.r.LeftFailing, number)
+		}
 		h := health[number]
 		h.LeftFailing = left
 		health[number] = h
@@ -92,7 +102,9 @@ func (ref *referee) checkClaim(m *history.Machine, o wire.OrderRecord) {
 	if owner != m.Name && !m.HasLabel(owner) {
 		ref.failf("%s can claim the secret of %s", m.Name, owner)
 	}
-	ref.checkFreeze(m, o)
+	if !o.Basis.SetUp { // the plane never holds a first set-up for a freeze
+		ref.checkFreeze(m, o)
+	}
 	if m.Labels[releasestate.WindowLabel] != "" {
 		ref.checkWindow(m, o)
 	}

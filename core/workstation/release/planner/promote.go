@@ -115,26 +115,27 @@ func describeRings(r *history.Release, machines []*history.Machine) (rings []str
 	return rings
 }
 
-// judgePilots returns a warning if a version's check fails on some of the machines that have it, and an error if on all.
+// judgePilots returns an error if the plane would hold the version's orders, and a warning if its check fails only on some machines.
 func judgePilots(r *history.Release, v *history.Revision) (warnings []string, _ error) {
-	machines, err := Survey(r)
-	pilots := slices.DeleteFunc(machines, func(m MachineState) bool { return m.Has.Number != v.Number })
-	var failing []string
-	for _, m := range pilots {
-		if m.failsCheck() {
-			failing = append(failing, m.DisplayName())
+	failing := history.NamesOf(history.Filter(r.Machines, func(m *history.Machine) bool {
+		has := m.Installed(r.Name)
+		return !m.IsRetired() && has.Number == v.Number && releasestate.FailsCheck(has)
+	}))
+	if !healthOf(r)[v.Number].Holds() {
+		if len(failing) > 0 {
+			warnings = append(warnings, fmt.Sprintf("the health check for %s is failing on %s", v.Mark(), phrase.Names(failing)))
 		}
+		return warnings, nil
 	}
+	tryByName := "publish the same version to one machine by name with fleet run --release; promote it once that machine is healthy"
 	if len(failing) == 0 {
-		return nil, err
-	}
-	if len(failing) < len(pilots) {
-		return []string{fmt.Sprintf("the health check for %s is failing on %s", v.Mark(), phrase.Names(failing))}, nil
+		return nil, fault.New(fault.Refused, "version_not_good", "cannot promote %s because its health check was failing on the last machine that had it", v.Mark()).
+			WithSteps(remedy.Fix("if the version was not the cause, " + tryByName))
 	}
 	return nil, fault.New(fault.Refused, "version_not_good", "cannot promote %s because its health check is failing on every machine that has it: %s", v.Mark(), phrase.Names(failing)).
 		WithSteps(
 			remedy.Look("to see what to do", "overview"),
-			remedy.Fix("if the version is not the cause, fix the machine, or publish the version to all machines with fleet run --release"),
+			remedy.Fix("if the version is not the cause, fix the machine, or "+tryByName),
 		)
 }
 

@@ -27,6 +27,9 @@ type referee struct {
 	named     map[string]bool   // MACHINE and VERSION that a person has typed together
 	typedOver map[string]string // by machine and order, the label that --window has overridden
 
+	askedAgain map[string]bool // the machines that the running --again names
+	inherited  map[string]bool // by machine and version, whether its last order was inherited
+
 	reported    map[string]wire.MachineRelease // by machine, after the last command
 	leftFailing map[int64]bool                 // by version
 }
@@ -34,6 +37,7 @@ type referee struct {
 func newReferee(t *testing.T, seed int) *referee {
 	return &referee{team: newTeam(), t: t, dice: rand.New(rand.NewPCG(uint64(seed), 0)),
 		published: map[string]int64{}, rotated: map[string]int{}, named: map[string]bool{}, typedOver: map[string]string{},
+		askedAgain: map[string]bool{}, inherited: map[string]bool{},
 		reported: map[string]wire.MachineRelease{}, leftFailing: map[int64]bool{}}
 }
 
@@ -44,6 +48,7 @@ func (ref *referee) failf(format string, args ...any) {
 func (ref *referee) do(line string) string {
 	ref.story = append(ref.story, line)
 	did := ref.play(line)
+	ref.reread()
 	ref.recheck()
 	return did
 }
@@ -65,7 +70,7 @@ func (ref *referee) step() {
 	name, site := ref.pick("a", "b", "c"), "site="+ref.pick("x", "y", "z")
 	version := fmt.Sprint("v", len(ref.story))
 	cut := ref.pick("", " --cut=copies", " --cut=cancellations")
-	switch ref.dice.IntN(16) {
+	switch ref.dice.IntN(19) {
 	case 0:
 		ref.do("publish " + version + ref.pick("", "", " --window=any", " --cut"))
 	case 1:
@@ -94,6 +99,12 @@ func (ref *referee) step() {
 		ref.checkSync()
 	case 12, 13:
 		ref.do(ref.pick("crash ", "crash ", "recover ") + name)
+	case 14:
+		ref.do(ref.pick("", "crash; ") + "swap " + name)
+	case 15:
+		ref.deleteReplaced()
+	case 16:
+		ref.do("delete " + name + "; join " + name)
 	default:
 		ref.claim("install", name)
 	}
@@ -114,6 +125,10 @@ func (ref *referee) checkSecret(m *history.Machine, o wire.OrderRecord) {
 
 func (ref *referee) checkFreeze(m *history.Machine, o wire.OrderRecord) {
 	has := m.Installed("till").Number
+	frozenAt, replacesFrozen := m.Labels[releasestate.FrozenAtPrefix+"till"]
+	if has == 0 && (!replacesFrozen || frozenAt == o.Release.Version) { // the first set-up
+		return
+	}
 	if has != o.Release.Number && m.Labels[releasestate.FreezeLabel] != "" && !ref.named[m.Name+o.Release.Version] {
 		ref.failf("the frozen machine %s gets %s", m.Name, o.Release)
 	}
@@ -122,6 +137,7 @@ func (ref *referee) checkFreeze(m *history.Machine, o wire.OrderRecord) {
 func (ref *referee) checkOrder(d *Delivery, m *history.Machine, o wire.OrderRecord) {
 	ref.checkSecret(m, o)
 	ref.checkFreeze(m, o)
+	ref.checkInherited(d, m, o)
 	secret := secretOf(ref.secrets[m.ID+o.ID])
 	for _, later := range ref.published {
 		v, from := ref.r.Revision(later), ref.published[secret]
@@ -132,7 +148,7 @@ func (ref *referee) checkOrder(d *Delivery, m *history.Machine, o wire.OrderReco
 	}
 	if strings.Contains(ref.story[len(ref.story)-1], "--window") {
 		ref.typedOver[m.ID+o.ID] = m.Labels[releasestate.WindowLabel]
-		if m.Labels[releasestate.WindowLabel] != "" && !strings.Contains(strings.Join(ref.log, ""), "--window overrides") {
+		if m.Labels[releasestate.WindowLabel] != "" && m.Installed("till").Number != 0 && !strings.Contains(strings.Join(ref.log, ""), "--window overrides") {
 			ref.failf("the window of %s is overridden in silence", m.Name)
 		}
 	}
@@ -140,7 +156,7 @@ func (ref *referee) checkOrder(d *Delivery, m *history.Machine, o wire.OrderReco
 	isRollback := slices.ContainsFunc(ref.r.Versions(), func(v *history.Revision) bool {
 		return v.Version == o.Release.Version && v.Number < o.Release.Number
 	})
-	if exempt := isRollback || ref.named[m.Name+o.Release.Version]; d.ChangesVersion() && o.Basis.Urgent != exempt {
+	if exempt := isRollback || ref.askedAgain[m.Name] || ref.named[m.Name+o.Release.Version]; d.ChangesVersion() && o.Basis.Urgent != exempt {
 		ref.failf("the order of %s for %s passes an unhealthy version: %v", m.Name, o.Release, o.Basis.Urgent)
 	}
 }
@@ -148,7 +164,7 @@ func (ref *referee) checkOrder(d *Delivery, m *history.Machine, o wire.OrderReco
 func (ref *referee) checkWindow(m *history.Machine, o wire.OrderRecord) {
 	label := m.Labels[releasestate.WindowLabel]
 	want, _ := releasestate.Window(m.Labels)
-	if m.Installed("till").Number == o.Release.Number || ref.typedOver[m.ID+o.ID] == label {
+	if has := m.Installed("till").Number; has == 0 || has == o.Release.Number || ref.typedOver[m.ID+o.ID] == label {
 		want = ""
 	}
 	if o.Window != want {
@@ -184,9 +200,9 @@ func (ref *referee) checkSync() {
 		ref.failf("a second sync does %q", did)
 	}
 	attention = ref.play("ls")
-	for _, m := range ref.r.Machines {
+	for _, m := range ref.inService() {
 		name := ref.installed[m.ID].Name
-		if name != m.Name && !m.HasLabel(name) && len(m.WaitingFor("till")) == 0 && !strings.Contains(attention, m.Name+":") {
+		if name != "" && name != m.Name && !m.HasLabel(name) && len(m.WaitingFor("till")) == 0 && !strings.Contains(attention, m.Name+":") {
 			ref.failf("%s keeps the secret of %s in silence", m.Name, name)
 		}
 	}
@@ -198,12 +214,13 @@ func TestRulesHoldInRandomHistories(t *testing.T) { // R53
 	for seed := range *histories {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			ref := newReferee(t, seed)
-			ref.do("publish v0" + ref.each(1, ref.pick("a b c", "site=x site=y")) + "; install")
+			ref.do("own-id; publish v0" + ref.each(1, ref.pick("a b c", "site=x site=y")) + "; install")
 			ref.onOrder = ref.checkOrder
 			for range 5 + seed%30 {
 				ref.step()
 			}
 			ref.checkSync()
+			ref.checkHeldCanBeFreed()
 		})
 	}
 }

@@ -146,6 +146,10 @@ func (p *Planner) addBatches(plan *SyncPlan, batches map[batchKey][]*history.Mac
 				d.WithEach = p.WithEach
 				d.Typed = v.TypedSelection() // Decide gives a frozen machine only its hotfix
 				d.again = p.Again
+				d.inherited = map[string]bool{}
+				for _, m := range group {
+					d.inherited[m.ID] = kind == catchUpBatch && p.inherits(m, v)
+				}
 				plan.Deliveries = append(plan.Deliveries, d)
 			}
 		}

@@ -20,19 +20,23 @@ import (
 // have the label role=kiosk, and the site x. Revisions have the numbers from 1 on.
 type team struct {
 	r         *history.Release
-	entries   map[int64]map[string]history.Entry // by set
-	sealed    map[string]bool                    // by sealedKey
-	secrets   map[string]NamedEntry              // by the IDs of the machine and the order
-	installed map[string]NamedEntry              // by machine
-	log       []string                           // what the last command has done
+	entries   map[int64]map[string]history.Entry      // by set
+	sealed    map[string]bool                         // by sealedKey
+	secrets   map[string]NamedEntry                   // by the IDs of the machine and the order
+	installed map[string]NamedEntry                   // by machine
+	log       []string                                // what the last command has done
+	signed    map[*history.Revision]history.Selection // as stored; see reread
+	devices   int                                     // how many machines have joined after the start
 	onOrder   func(*Delivery, *history.Machine, wire.OrderRecord)
 }
 
 func newTeam() *team {
-	r := &history.Release{Name: "till", Rights: historytest.Rights, HasRings: true, PlaneHasRings: true, PlaneHasBases: true}
+	r := &history.Release{Name: "till", Rights: historytest.Rights, HasRings: true, PlaneHasRings: true, PlaneHasBases: true, PlaneHasSwaps: true}
 	r.Rights.Now = time.UnixMilli(0)
 	tm := &team{r: r, entries: map[int64]map[string]history.Entry{}, sealed: map[string]bool{}, secrets: map[string]NamedEntry{}}
 	tm.installed = map[string]NamedEntry{}
+	tm.signed = map[*history.Revision]history.Selection{}
+	r.Absent = map[string]string{}
 	for _, name := range []string{"a", "b", "c"} {
 		tm.machine(name)
 	}
@@ -95,6 +99,7 @@ func (tm *team) newRevision(version string, work *history.Body) *history.Revisio
 		panic(err)
 	}
 	v.Scope = []byte(work.Machines.String())
+	tm.signed[v] = work.Machines
 	return v
 }
 

@@ -9,6 +9,7 @@ import (
 
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/nameset"
+	"fleet.example/fleet/core/text/naming"
 	"fleet.example/fleet/core/workstation/batch"
 	"fleet.example/fleet/core/workstation/localstate"
 	"fleet.example/fleet/core/workstation/release/history"
@@ -32,6 +33,10 @@ func ReadReleases(ctx context.Context, client *batch.Client, s *Shelf, names []s
 	if err != nil {
 		return nil, err
 	}
+	absent, err := readAbsent(client, machines)
+	if err != nil {
+		return nil, err
+	}
 	objects, err := s.List(ctx, names...)
 	if err != nil {
 		return nil, err
@@ -47,6 +52,9 @@ func ReadReleases(ctx context.Context, client *batch.Client, s *Shelf, names []s
 	for _, name := range slices.Compact(slices.Sorted(slices.Values(names))) {
 		r := &history.Release{Name: name, Machines: machines, Rights: keys, HasRings: client.Plane.Team().Mode().IsUpgraded(), PlaneHasRings: report.Rings}
 		r.PlaneHasBases = report.Bases
+		r.PlaneHasSwaps = report.Swaps
+		r.LeftFailing = report.LeftFailing[name]
+		r.Absent = absent
 		r.AddObjects(objects)
 		releases = append(releases, r)
 	}
@@ -95,6 +103,19 @@ func readMachines(p *localstate.Plane, report wire.ReleaseReport) (machines []*h
 		return cmp.Or(nameset.Compare(x.Name, y.Name), cmp.Compare(x.ID, y.ID))
 	})
 	return slices.CompactFunc(machines, func(x, y *history.Machine) bool { return x.ID == y.ID }), nil
+}
+
+// readAbsent returns history.Release.Absent.
+func readAbsent(client *batch.Client, listed []*history.Machine) (map[string]string, error) {
+	absent, deletedErr := client.Dirs.DeletedPlaces(client.Plane.Team())
+	entries, err := client.Plane.Entries().All()
+	for _, e := range entries {
+		absent[e.ID] = cmp.Or(e.Labels[naming.ReplacedLabel], e.Name)
+	}
+	for _, m := range listed {
+		delete(absent, m.ID)
+	}
+	return absent, cmp.Or(deletedErr, err)
 }
 
 // openVersions gives a release the documents that fetch has read, and decrypts their bodies.

@@ -1,0 +1,163 @@
+package planner
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"testing"
+
+	"fleet.example/fleet/core/protocol/releasestate"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/naming"
+	"fleet.example/fleet/core/workstation/release/history"
+)
+
+// join adds a new device under a free name.
+func (tm *team) join(c command) error {
+	tm.devices++
+	tm.machine(c.words[0]).ID = fmt.Sprint("m_", tm.devices)
+	return nil
+}
+
+// swap is fleet admit --replace without its sync. The old machine gets the name "old-" and its ID.
+func (tm *team) swap(c command) error {
+	old := tm.machine(c.words[0])
+	labels := maps.Clone(old.Labels)
+	releasestate.NoteFrozenVersions(labels, old.Report.Has)
+	old.Labels = map[string]string{naming.ReplacedLabel: old.Name}
+	old.Name = "old-" + old.ID
+	old.Report.Orders, old.Report.Repeats = nil, nil // broken hardware claims nothing
+	tm.join(c)
+	tm.machine(c.words[0]).Labels = labels
+	return nil
+}
+
+func (tm *team) delete(c command) error {
+	m := tm.machine(c.words[0])
+	tm.r.Absent[m.ID] = m.Name
+	if successor, isReplaced := m.Labels[naming.ReplacedLabel]; isReplaced {
+		tm.r.Absent[m.ID] = successor
+	}
+	tm.r.Machines = history.Filter(tm.r.Machines, func(other *history.Machine) bool { return other != m })
+	return nil
+}
+
+// rename also updates the machines whose place this one has taken, as fleet rename does.
+func (tm *team) rename(c command) error {
+	former, name := c.words[0], c.words[1]
+	tm.machine(former).Name = name
+	for _, old := range tm.r.Machines {
+		if old.Labels[naming.ReplacedLabel] == former {
+			old.Labels[naming.ReplacedLabel] = name
+		}
+	}
+	for id, place := range tm.r.Absent {
+		if place == former {
+			tm.r.Absent[id] = name
+		}
+	}
+	return nil
+}
+
+// reread opens the selections again, as each command does. Without it, the versions act as if they had recorded no IDs.
+func (tm *team) reread() {
+	for _, v := range slices.Backward(tm.r.Revisions) {
+		body := *v.Content
+		body.Machines = tm.signed[v]
+		tm.r.SetBody(v, body)
+	}
+}
+
+func (tm *team) inService() []*history.Machine {
+	return history.Filter(tm.r.Machines, func(m *history.Machine) bool { return !m.IsRetired() })
+}
+
+// deleteReplaced deletes one of the replaced machines, if there is any.
+func (ref *referee) deleteReplaced() {
+	if old := history.NamesOf(history.Filter(ref.r.Machines, (*history.Machine).IsRetired)); old != nil {
+		ref.do("delete " + ref.pick(old...))
+	}
+}
+
+// checkInherited verifies that exactly the replacements whose predecessors ran a good version pass its health hold.
+func (ref *referee) checkInherited(d *Delivery, m *history.Machine, o wire.OrderRecord) {
+	ranIt := func(old *history.Machine) bool {
+		return old.Labels[naming.ReplacedLabel] == m.Name && old.Installed("till").Number == o.Release.Number
+	}
+	key := fmt.Sprint(m.ID, o.Release.Number)
+	isFirst := d.CatchesUp && m.Installed("till").Number == 0
+	want := isFirst && (ref.inherited[key] || slices.ContainsFunc(ref.r.Machines, ranIt))
+	ref.inherited[key] = o.Basis.Inherited
+	if o.Basis.Inherited != want && !o.Basis.Urgent { // an urgent order passes anyway
+		ref.failf("the order of %s for %s is marked as inherited: %v, want %v", m.Name, o.Release, o.Basis.Inherited, want)
+	}
+}
+
+// checkHeldCanBeFreed runs the command that the overview prints for each held machine, which must end the wait.
+func (ref *referee) checkHeldCanBeFreed() {
+	for range len(ref.r.Revisions) + 1 {
+		sum, _ := Summarize(ref.r)
+		if len(sum.Halts) == 0 {
+			ref.checkHalts()
+			return
+		}
+		halt := sum.Halts[0]
+		line := "publish fix" + fmt.Sprint(len(ref.story))
+		if halt.CanSync {
+			line = "again " + strings.Join(halt.Waiting, " ")
+			for _, name := range halt.Waiting {
+				ref.askedAgain[name] = true
+			}
+		}
+		did := ref.do(line)
+		for _, name := range halt.Waiting {
+			if waitsForHealth(ref.machine(name)) || strings.Contains(did, "error") {
+				ref.failf("the printed command should free %s, but does %q", name, did)
+			}
+		}
+		clear(ref.askedAgain)
+	}
+	ref.failf("the printed commands should free all machines, but some are still held")
+}
+
+// The model knows places instead of names. A swap, a rename and a reinstall under the last name all keep the place.
+func TestReleasesFollowDevicesInRandomHistories(t *testing.T) { // R53
+	for seed := range *histories {
+		t.Run(fmt.Sprint(seed), func(t *testing.T) {
+			ref := newReferee(t, seed)
+			isNamed := map[string]bool{"a": true} // by the current name of the place
+			excludes := seed%2 == 1
+			if excludes {
+				ref.do("own-id; publish v1 --except=a; install")
+			} else {
+				ref.do("own-id; publish v1 a; install")
+			}
+			vacant := map[string]bool{} // the names of deleted machines
+			for range 3 + seed%12 {
+				name, other := ref.pick("a", "b", "c", "d"), ref.pick("a", "b", "c", "d", "e")
+				switch exists := ref.r.MachineNamed(name) != nil; {
+				case !exists:
+					ref.do("join " + name)
+					delete(vacant, name)
+				case ref.r.MachineNamed(other) == nil && !vacant[other]:
+					ref.do("rename " + name + " " + other)
+					isNamed[other], isNamed[name] = isNamed[name], false
+				case ref.dice.IntN(3) == 0:
+					ref.do("delete " + name)
+					vacant[name] = true
+				case ref.dice.IntN(2) == 0:
+					ref.do("swap " + name)
+				default:
+					ref.deleteReplaced()
+				}
+				ref.do("sync; install")
+				for _, m := range ref.inService() {
+					if has, want := m.Installed("till").Number != 0, isNamed[m.Name] != excludes; has != want {
+						ref.failf("%s has the release: %v, want %v", m.Name, has, want)
+					}
+				}
+			}
+		})
+	}
+}
