@@ -355,7 +355,7 @@ func (a *Agent) setUp(ctx context.Context) error {
 		a.Sockets = &Sockets{}
 	}
 	a.logRequests, a.probeRequests = newAnswerer(), newAnswerer()
-	a.facts = &facts.Reader{Dir: filepath.Join(a.Dirs.Data, agentpath.FactsDir), Log: a.Log, Sessions: func() wire.SessionCounts { return a.sessions.CountNamed(ctx) }}
+	a.facts = &facts.Reader{Dir: filepath.Join(a.Dirs.Data, agentpath.FactsDir), Log: a.Log, Sessions: func() (wire.SessionCounts, uint64) { return a.sessions.CountNamed(ctx) }}
 	if err := os.Mkdir(a.facts.Dir, 0o700); err != nil && !errors.Is(err, fs.ErrExist) {
 		a.Log.Warn("cannot create the directory for facts", "error", err)
 	}

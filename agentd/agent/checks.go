@@ -117,9 +117,9 @@ func (a *Agent) checkAccepted(answer *wire.CheckAnswer) {
 // measure returns the exact capacity of the machine, and refreshes the facts and the releases. It may block on disk I/O.
 func (a *Agent) measure() (wire.Capacity, error) {
 	a.settleReleases()
-	sessions := wire.SessionCountsOf(a.facts.Last())
+	before := a.facts.Last()
 	a.facts.Read()
-	if wire.SessionCountsOf(a.facts.Last()) != sessions {
+	if after := a.facts.Last(); wire.SessionCountsOf(after) != wire.SessionCountsOf(before) || wire.SessionNoticesOf(after) != wire.SessionNoticesOf(before) {
 		a.checkSoon()
 	}
 	c, err := capacity.System(a.Dirs.Data)

@@ -31,7 +31,7 @@ type Reader struct {
 	Dir string // the directory of the custom facts
 	Log hclog.Logger
 	// Sessions is called only if the machine's owner has asked for the counts.
-	Sessions func() wire.SessionCounts
+	Sessions func() (counts wire.SessionCounts, notices uint64)
 
 	last       atomic.Pointer[map[string]string]
 	refreshing atomic.Bool // a Read that Fresh has started has not returned
@@ -88,9 +88,10 @@ func (r *Reader) Read() {
 	facts[wire.FactBootTime] = r.steadyBoot(bootTime())
 	facts[wire.FactUTCOffset] = time.Now().In(clock.Zone()).Format(wire.UTCOffsetLayout)
 	if facts[wire.FactReportSessions] == "yes" {
-		counts := r.Sessions()
+		counts, notices := r.Sessions()
 		facts[wire.FactSessionsWaiting] = strconv.Itoa(counts.Waiting)
 		facts[wire.FactSessionsUnread] = strconv.Itoa(counts.Unread)
+		facts[wire.FactSessionNotices] = strconv.FormatUint(notices, 10)
 	}
 	maps.DeleteFunc(facts, func(_, value string) bool { return value == "" })
 	r.last.Store(&facts)

@@ -74,6 +74,8 @@ type Manager struct {
 	// Halted, if it is not nil, reports whether unfinished sessions must wait before they continue.
 	Halted func() bool
 
+	notices *notices // nil before the first CountNamed
+
 	mu         sync.Mutex
 	starting   map[string]bool
 	failed     atomic.Pointer[failure] // set if the most recent session failed to start
@@ -164,7 +166,8 @@ func (m *Manager) Get(ctx context.Context, id string) (*wire.Session, error) {
 	o := m.Outcome(id)
 	s.CutOff, s.Survivors = o.CutOff, o.Survivors && s.State == wire.SessionRunning
 	s.Own = isOwn(s, m.caller(ctx))
-	s.Unread = r.MarksRead && (s.State == wire.SessionExited || s.State == wire.SessionGone) && m.isUnread(id)
+	hasEnded := s.State == wire.SessionExited || s.State == wire.SessionGone
+	s.Unread = r.MarksRead && hasEnded && s.CutOff != wire.OrderKilled && m.isUnread(id) // a killed session is no news to its user
 	return s, nil
 }
 

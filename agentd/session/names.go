@@ -3,7 +3,6 @@ package session
 import (
 	"cmp"
 	"context"
-	"time"
 
 	"fleet.example/fleet/agentd/activitylog"
 	"fleet.example/fleet/core/protocol/wire"
@@ -35,28 +34,4 @@ func (m *Manager) checkNameIsFree(ctx context.Context, name string) error {
 		}
 	}
 	return err
-}
-
-// waitsAfter is how long an alert must stay unanswered before it counts. It exceeds the time between two readings of the facts,
-// so the count drops between an answer and the next question, and the plane reports both questions.
-const waitsAfter = 35 * time.Second
-
-// CountNamed counts the named sessions of all users that are waiting or unread. Of a user's sessions with one name, only the
-// latest counts, because the name leads to no other.
-func (m *Manager) CountNamed(ctx context.Context) (counts wire.SessionCounts) {
-	all, _ := m.List(ctx) // the readiness probe reports an unreadable directory
-	seen := map[[2]string]bool{}
-	for _, s := range all {
-		key := [2]string{cmp.Or(s.Person, s.By.Name), s.Name}
-		switch {
-		case s.Name == "", seen[key]:
-		case s.WaitingS > 0 && s.WaitingS < waitsAfter.Seconds():
-		case s.Alert != "":
-			counts.Waiting++
-		case s.Unread && s.CutOff != wire.OrderKilled: // a killed session is no news to its user
-			counts.Unread++
-		}
-		seen[key] = true
-	}
-	return counts
 }

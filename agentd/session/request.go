@@ -28,6 +28,7 @@ func (m *Manager) configure(ctx context.Context, req wire.SessionRequest) (*shim
 	cfg := &shim.Config{Argv: req.Argv, Cwd: m.Account.Home, Umask: login.Umask(ctx, m.Umask), Stdin: req.Stdin || req.PTY != nil, PTY: req.PTY,
 		Limit: defaultLimit, Drop: !req.Attached, HangUp: req.HangUp, Limits: m.limits.Changes(ctx)}
 	hasPolicy := req.Spool != nil && req.Spool.Policy != ""
+	cfg.Attached = req.Attached
 	cfg.WhileFollowed = req.Attached && !req.HangUp && !hasPolicy
 	if req.Name != "" {
 		if err := wire.CheckSessionName(req.Name); err != nil {

@@ -39,6 +39,8 @@ type Config struct {
 	Drop   bool        `json:"drop"`              // at the limit, delete the oldest output instead of pausing the command
 	Cgroup string      `json:"cgroup,omitempty"`  // the directory of a cgroup to create for the command
 	HangUp bool        `json:"hang_up,omitempty"` // see wire.SessionRequest.HangUp
+	// Attached says that the client that starts the session is about to attach.
+	Attached bool `json:"attached,omitempty"`
 	// WhileFollowed pauses the command at the limit only for a pipe or a file: see readers.go.
 	WhileFollowed bool `json:"while_followed,omitempty"`
 

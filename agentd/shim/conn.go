@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"fleet.example/fleet/agentd/outputspool"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/protocol/wire/frame"
 	"fleet.example/fleet/core/secret"
@@ -31,6 +32,8 @@ type conn struct {
 	request    frame.AttachRequest // written once, under session.mu
 	size       windowSize          // of the client's terminal; only the receiving goroutine uses it
 	silent     atomic.Bool         // see setSilent
+	away       atomic.Bool         // see setAway
+	liveFrom   int64               // see noteAttached
 	dropped    atomic.Bool         // the session host has closed the connection, and not the client
 	clientLeft chan struct{}       // closed when the client has disconnected
 	acked      atomic.Int64        // the client has acknowledged the output below this offset
@@ -65,6 +68,7 @@ func (s *session) serve(nc net.Conn) {
 				s.removeReader(c)
 				s.awaitClient(c.returnsWithin())
 			}
+			s.updateFocus()
 			s.mu.Unlock()
 			select {
 			case s.connClosed <- struct{}{}:
@@ -128,9 +132,9 @@ func (c *conn) refuse(code string, err error) {
 
 var errTooManyClients = fmt.Errorf("too many clients on this session (limit %d)", maxClients)
 
-// attach registers c under the name a.Client and starts its output at offset `from`. It closes any previous
-// connection with that name, which may have died unnoticed and would stall the output until it timed out.
-func (c *conn) attach(a frame.AttachRequest, from int64) error {
+// attach registers c under the name a.Client, and returns the spool's state at that moment and the offset at which c starts.
+// It closes any previous connection with that name, which may have died unnoticed and would stall the output until it timed out.
+func (c *conn) attach(a frame.AttachRequest) (st outputspool.State, from int64, _ error) {
 	s := c.s
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -141,7 +145,12 @@ func (c *conn) attach(a frame.AttachRequest, from int64) error {
 		}
 	}
 	if s.attached() >= maxClients {
-		return errTooManyClients
+		return st, 0, errTooManyClients
+	}
+	st = s.spool.State()
+	from = a.From
+	if from < 0 || from > st.End {
+		from = st.End
 	}
 	s.stopAwaitingClient()
 	c.request = a
@@ -149,17 +158,14 @@ func (c *conn) attach(a frame.AttachRequest, from int64) error {
 	s.addReader(a)
 	c.acked.Store(from)
 	c.attached.Store(true)
-	return nil
+	s.noteAttached(c, st.End)
+	return st, from, nil
 }
 
 // follow serves one attached client. This goroutine sends, and another one receives.
 func (c *conn) follow(r *frame.Reader, a frame.AttachRequest) {
-	st := c.s.spool.State()
-	from := a.From
-	if from < 0 || from > st.End {
-		from = st.End
-	}
-	if err := c.attach(a, from); err != nil {
+	st, from, err := c.attach(a)
+	if err != nil {
 		c.refuse(wire.CodeBusy, err)
 		return
 	}
@@ -176,7 +182,6 @@ func (c *conn) follow(r *frame.Reader, a frame.AttachRequest) {
 	if c.s.input != nil {
 		answer.Input = c.s.input.w != nil
 		if a.Writer != "" {
-			var err error
 			if w, answer.Stdin, err = c.s.input.claim(a.Writer, c); err != nil {
 				c.refuse(wire.CodeBusy, err)
 				return
@@ -219,6 +224,8 @@ func (c *conn) follow(r *frame.Reader, a frame.AttachRequest) {
 func (c *conn) receive(r *frame.Reader, w *writer) error {
 	silence := time.AfterFunc(reconnectWindow, func() { c.setSilent(true) })
 	defer silence.Stop()
+	absence := time.AfterFunc(awayAfter, func() { c.setAway(true) })
+	defer absence.Stop()
 	keys := keyClock{arrived: time.Now()}
 	for {
 		t, p, err := r.Next()
@@ -231,6 +238,8 @@ func (c *conn) receive(r *frame.Reader, w *writer) error {
 		}
 		silence.Reset(reconnectWindow)
 		c.setSilent(false)
+		absence.Reset(awayAfter)
+		c.setAway(false)
 		switch t {
 		case frame.Stdin, frame.StdinEOF:
 			offset, data, err := frame.ParseData(p)
@@ -245,6 +254,7 @@ func (c *conn) receive(r *frame.Reader, w *writer) error {
 				return errors.New("cannot accept input: the client attached without a writer name")
 			}
 			c.s.terminal.noteInput(data, c.size)
+			c.s.noteFocusReport(data)
 			if err := c.s.input.offer(w, c, offset, data, t == frame.StdinEOF); err != nil {
 				return err
 			}

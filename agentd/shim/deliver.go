@@ -72,7 +72,9 @@ func (s *session) writeOutput(stream byte, framed []byte) error {
 		}
 		s.lastOutput.Store(time.Now().UnixNano())
 		for _, rec := range recs[:n] {
-			s.terminal.scan(rec[outputspool.Room:])
+			for _, q := range s.terminal.scan(rec[outputspool.Room:]) {
+				s.answer(q)
+			}
 		}
 		stored := min(n*slotSize, len(framed))
 		s.deliver(stream, framed[:stored], end)

@@ -54,7 +54,8 @@
 //     counts it in `lost_bytes`. A detached command gets `drop_oldest`. Any other waits only for a pipe or a file
 //     (readers.go), and keeps its newest output in memory while the disk cannot be written.
 //   - A returning terminal gets the transcript (transcript.go). One that falls behind gets the tracked modes and the
-//     latest output (tail.go). In both cases, the program then redraws.
+//     latest output (tail.go). The program then redraws, except on the main screen after a transcript.
+//   - While no user is attached, the session host reports lost focus and answers terminal queries (standin.go).
 //   - A client upgrades its HTTP request. agentd then passes the connection to the session host. If the session host is
 //     too old for that, agentd copies the bytes between the two.
 //   - The session host protocol (`core/protocol/wire/frame`) is frozen. A version directory is not removed while

@@ -144,6 +144,21 @@ func (in *input) offer(w *writer, c *conn, offset int64, data []byte, eof bool) 
 	return nil
 }
 
+// inject queues input of the session host itself, unless too much of it is unread.
+func (in *input) inject(from *writer, text string) {
+	in.mu.Lock()
+	defer in.mu.Unlock()
+	if in.closed || text == "" || from.received-from.taken > maxUnreadReports {
+		return
+	}
+	from.received += int64(len(text))
+	in.queue = append(in.queue, inputItem{from: from, data: []byte(text)})
+	select {
+	case in.wake <- struct{}{}:
+	default:
+	}
+}
+
 // run writes the queued input to the command until close() is called.
 func (in *input) run() {
 	for {

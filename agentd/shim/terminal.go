@@ -45,6 +45,7 @@ type terminal struct {
 	scanned     int64        // the offset after the output so far
 	checkpoints []checkpoint // those in the last tailSize bytes, and at least one
 	marks       []checkpoint // for transcripts: one for each markEvery bytes and each new size, back to maxScan
+	asked       []query      // in the record that scan is reading
 	titleGroup  int          // the foreground process group when the title last changed
 	typedAt     time.Time
 	alertedAt   time.Time // when the current alert began
@@ -54,14 +55,15 @@ type terminal struct {
 
 func newTerminal(master *os.File, size windowSize) *terminal {
 	t := &terminal{master: master, marked: make(chan struct{}, 1), size: size, checkpoints: []checkpoint{{}}}
+	t.output.OnQuery = t.noteQuery
 	t.addMark(checkpoint{size: size})
 	return t
 }
 
-// scan reads the next record of the output.
-func (t *terminal) scan(record []byte) {
+// scan reads the next record of the output, and returns the queries in it.
+func (t *terminal) scan(record []byte) []query {
 	if t == nil {
-		return
+		return nil
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -72,17 +74,16 @@ func (t *terminal) scan(record []byte) {
 	cut := 0
 	if since := t.scanned - t.checkpoints[len(t.checkpoints)-1].offset; since >= checkpointEvery {
 		cut = ansi.Boundary(record)
-		t.output.Scan(record[:cut])
+		t.advance(record[:cut])
 		if !t.output.InSequence() || since >= tailSize/2 { // a sequence may never end
-			here := checkpoint{t.scanned + int64(cut), t.output.Modes, t.size}
+			here := checkpoint{t.scanned, t.output.Modes, t.size}
 			t.checkpoints = append(t.checkpoints, here)
 			if here.offset-t.marks[len(t.marks)-1].offset >= markEvery {
 				t.addMark(here)
 			}
 		}
 	}
-	t.output.Scan(record[cut:])
-	t.scanned += int64(len(record))
+	t.advance(record[cut:])
 	for len(t.checkpoints) > 1 && t.scanned-t.checkpoints[0].offset > tailSize {
 		t.checkpoints = slices.Delete(t.checkpoints, 0, 1)
 	}
@@ -92,6 +93,28 @@ func (t *terminal) scan(record []byte) {
 	if time.Since(t.typedAt) < echoWithin {
 		t.output.Alert = ""
 	}
+	asked := t.asked
+	t.asked = nil
+	return asked
+}
+
+func (t *terminal) advance(output []byte) {
+	t.output.Scan(output)
+	t.scanned += int64(len(output))
+}
+
+func (t *terminal) noteQuery(kind ansi.Query, end int) {
+	if len(t.asked) < maxReports {
+		t.asked = append(t.asked, query{kind, t.scanned + int64(end)})
+	}
+}
+
+// modes returns a copy of the current modes.
+func (t *terminal) modes() *ansi.Modes {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	modes := t.output.Modes
+	return &modes
 }
 
 // addMark replaces a mark at the same offset. The caller holds the mutex.

@@ -197,11 +197,14 @@ func (c *conn) appendTranscript(b []byte, from, end int64) (frames []byte, next 
 	}
 	t := c.s.transcribe()
 	var text []byte
-	if c.request.Text {
+	switch {
+	case c.request.Text:
 		text = t.Text()
-	} else {
-		t.Resize(int(c.size.rows), int(c.size.cols))
+	case c.size.rows == 0: // the window's size is unknown
 		text = t.Repaint()
+	default:
+		t.Resize(int(c.size.rows), int(c.size.cols))
+		text = t.Snapshot()
 	}
 	b, skip := t.appendFrames(b, from, text)
 	c.s.terminal.requestSave()
@@ -209,6 +212,9 @@ func (c *conn) appendTranscript(b []byte, from, end int64) (frames []byte, next 
 	defer func() { <-c.outbox.lock }()
 	tail := &c.outbox.tail
 	tail.begun = true
+	if isReturn && !c.s.terminal.modes().IsAlternate() {
+		tail.redraw = false // on the main screen, a program such as less -X would print its lines again
+	}
 	tail.skipEnd = skip.To
 	if !skip.Whole {
 		tail.missedEnd = skip.To

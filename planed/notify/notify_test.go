@@ -44,7 +44,8 @@ type plane struct {
 	reason  string                // why every agent has stopped; "" if they run
 	checks  []string              // the failing checks of every machine
 
-	sessions wire.SessionCounts // of the machine web
+	sessions       wire.SessionCounts // of the machine web
+	sessionNotices int
 }
 
 func withPlane(t *testing.T, test func(*plane)) {
@@ -131,6 +132,7 @@ func (p *plane) Machine(_ context.Context, id string) (*machine.Row, error) {
 	told := machine.Told{Interval: p.own, Blockers: []wire.Blocker{{Code: "disk_floor"}, {Code: "clock_skew", Severity: wire.SeverityWarn}}}
 	told.Releases = p.has
 	told.Facts = map[string]string{wire.FactSessionsWaiting: strconv.Itoa(p.sessions.Waiting), wire.FactSessionsUnread: strconv.Itoa(p.sessions.Unread)}
+	told.Facts[wire.FactSessionNotices] = strconv.Itoa(p.sessionNotices)
 	for _, name := range p.checks {
 		told.Blockers = append(told.Blockers, wire.Blocker{Code: wire.CodeHealthFailing, Severity: wire.SeverityWarn, Detail: "the health check " + name + " fails"})
 	}

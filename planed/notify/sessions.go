@@ -14,8 +14,8 @@ import (
 // sessionsEvery is the least time between two notifications about one machine's sessions, in rounds.
 const sessionsEvery = 6
 
-// reportSessions sends a notification when more of a machine's sessions are waiting or unread than were last reported.
-// A lower count is only recorded, because the user has dealt with those sessions.
+// reportSessions sends a notification when more of a machine's sessions are waiting or unread than were last reported,
+// or when another session has taken the place of one. A lower count is only recorded, because the user has dealt with it.
 func (n *Notifier) reportSessions(ctx context.Context) error {
 	now := time.Now()
 	selection := store.Selection{Blocker: machine.TermSessions, Policy: n.Policy, Now: now}
@@ -30,6 +30,7 @@ func (n *Notifier) reportSessions(ctx context.Context) error {
 	for id := range n.state.Sessions {
 		if !current[id] {
 			delete(n.state.Sessions, id)
+			delete(n.state.SessionNotices, id)
 			n.changed = true
 		}
 	}
@@ -58,17 +59,21 @@ func (n *Notifier) reportSessionsOf(ctx context.Context, id string, now time.Tim
 	counts := wire.SessionCountsOf(doc.Machine.Facts)
 	reported := n.state.Sessions[id]
 	settled := wire.SessionCounts{Waiting: min(counts.Waiting, reported.Waiting), Unread: min(counts.Unread, reported.Unread)}
-	if counts != settled && !now.Before(s.due) {
+	notices := wire.SessionNoticesOf(doc.Machine.Facts)
+	settledNotices := min(notices, n.state.SessionNotices[id]) // a restored disk lowers the total
+	if (counts != settled || notices != settledNotices) && !now.Before(s.due) {
 		doc.Event = wire.NotifySessions
 		doc.Summary = cmp.Or(doc.Machine.Name, id) + ": " + counts.String()
 		if n.attempt(ctx, doc, s) {
 			settled = counts
+			settledNotices = notices
 			s = &scheduled{due: now.Add(sessionsEvery * n.Policy.MinGap())}
 		}
 		n.sessionsDue[id] = s
 	}
-	if settled != reported {
+	if settled != reported || settledNotices != n.state.SessionNotices[id] {
 		n.state.Sessions[id] = settled
+		n.state.SessionNotices[id] = settledNotices
 		n.changed = true
 	}
 	return nil

@@ -36,3 +36,22 @@ func TestSessionsAreReportedOncePerIncrease(t *testing.T) {
 		p.expect(time.Hour, "web: 3 sessions have finished and are unread")
 	})
 }
+
+func TestSecondQuestionIsReportedWhileCountStaysOne(t *testing.T) {
+	withPlane(t, func(p *plane) {
+		const waiting = "web: 1 session is waiting for input"
+		total := func(n int) { p.locked(func() { p.sessionNotices = n }) }
+		p.locked(func() { p.sessions.Waiting = 1 })
+		total(5)
+		p.expect(time.Hour, waiting)
+		total(6)
+		p.expect(time.Hour, waiting)
+		p.stop()
+		p.start()
+		p.expect(time.Hour)
+		total(1) // the machine's disk was restored
+		p.expect(time.Hour)
+		total(2)
+		p.expect(time.Hour, waiting)
+	})
+}

@@ -27,6 +27,8 @@ type state struct {
 	Checks map[string]knownChecks `json:"checks,omitempty"`
 	// Sessions has the reported counts, by machine ID.
 	Sessions map[string]wire.SessionCounts `json:"sessions,omitempty"`
+	// SessionNotices has the reported wire.FactSessionNotices of the same machines.
+	SessionNotices map[string]uint64 `json:"session_notices,omitempty"`
 }
 
 // maxState is the maximum size of the state file, in bytes. A million absent machines need 33 MB.
@@ -86,6 +88,9 @@ func (n *Notifier) load(ctx context.Context) error {
 	n.checkRetries = map[string]*scheduled{}
 	if n.state.Sessions == nil {
 		n.state.Sessions = map[string]wire.SessionCounts{}
+	}
+	if n.state.SessionNotices == nil {
+		n.state.SessionNotices = map[string]uint64{}
 	}
 	n.sessionsDue = map[string]*scheduled{}
 	if n.state.Problems == nil {

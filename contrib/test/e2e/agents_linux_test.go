@@ -37,8 +37,17 @@ func (b devBox) showsTranscript() {
 	}
 	wantText("step 62 done\nMay I push?\n")
 	b.must("fleet", "kill", "box", "inline")
-	b.waitForSession("the end", func(s wire.Session) bool { return s.Name == "inline" && s.Exit != nil })
+	if b.waitForSession("the end", func(s wire.Session) bool { return s.Name == "inline" && s.Exit != nil }).Unread {
+		b.t.Error("a killed session shows as unread")
+	}
 	wantText("May I push?\n")
+}
+
+// standsInForTerminal runs a detached program that waits for a focus report and the cursor's position.
+func (b devBox) standsInForTerminal() {
+	b.must("fleet", "exec", "-t", "--detach", "box", "--", "sh", "-c",
+		`stty raw -echo; printf '\033[?1004hab\033[6n'; { head -c 9 | tr '\033' ^; echo; } >reports.new; mv reports.new reports`)
+	b.awaitFile("reports", "^[O^[1;3R\n")
 }
 
 func (b devBox) takesPipedKeys() {

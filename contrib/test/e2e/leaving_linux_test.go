@@ -56,6 +56,7 @@ func TestSessionCanBeLeftAndResumed(t *testing.T) { // R34, R50
 	run("two windows", devBox.followsWindowThatTypes)
 	run("screen", devBox.showsSameScreenAsTmux)
 	run("transcript", devBox.showsTranscript)
+	run("detached queries", devBox.standsInForTerminal)
 	run("piped keys", devBox.takesPipedKeys)
 	run("blind keys", devBox.discardsBlindKeys)
 	b.renewsMeetingAndLogin() // not a subtest, because its plane must go on

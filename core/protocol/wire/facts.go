@@ -25,7 +25,7 @@ const (
 const UTCOffsetLayout = "-07:00"
 
 var builtInFacts = []string{FactDistribution, FactDistributionVersion, FactKernel, FactHostname, FactBootTime, FactRebootDue, FactUTCOffset,
-	FactSessionsWaiting, FactSessionsUnread}
+	FactSessionsWaiting, FactSessionsUnread, FactSessionNotices}
 
 // IsBuiltInFact reports whether agentd finds the fact by itself. A file on the machine cannot set such a fact.
 func IsBuiltInFact(key string) bool { return slices.Contains(builtInFacts, key) }

@@ -124,7 +124,7 @@ type Session struct {
 	Name   string `json:"session_name,omitempty"`
 	Own    bool   `json:"own,omitempty"`     // the caller has started the session, and not with an order
 	HangUp bool   `json:"hang_up,omitempty"` // see SessionRequest.HangUp
-	Unread bool   `json:"unread,omitempty"`  // the session has ended, and no client has received its end
+	Unread bool   `json:"unread,omitempty"`  // the session ended without being killed, and no client has received its end
 	SessionStatus
 }
 

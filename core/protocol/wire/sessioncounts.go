@@ -6,14 +6,16 @@ import (
 	"strings"
 )
 
-// A machine reports the two counts as facts only if its owner has set the custom fact FactReportSessions to "yes".
+// A machine reports these facts only if its owner has set the custom fact FactReportSessions to "yes".
 const (
 	FactReportSessions  = "report_sessions"
 	FactSessionsWaiting = "sessions_waiting"
 	FactSessionsUnread  = "sessions_unread"
+	// FactSessionNotices increases whenever a session starts waiting or finishes unread, even if the two counts stay the same.
+	FactSessionNotices = "session_notices"
 )
 
-// SessionCounts counts the named sessions of a machine that need their user. It is all that the plane learns about them.
+// SessionCounts counts the named sessions of a machine that need their user. The plane learns only numbers about them.
 type SessionCounts struct {
 	Waiting int `json:"waiting"` // rang the bell or sent a notification, and nobody has typed since
 	Unread  int `json:"unread"`  // finished, and nobody has read the output
@@ -39,6 +41,12 @@ func SessionCountsOf(facts map[string]string) SessionCounts {
 		return int(n)
 	}
 	return SessionCounts{Waiting: count(FactSessionsWaiting), Unread: count(FactSessionsUnread)}
+}
+
+// SessionNoticesOf reads FactSessionNotices. It returns 0 for an older agent.
+func SessionNoticesOf(facts map[string]string) uint64 {
+	n, _ := strconv.ParseUint(facts[FactSessionNotices], 10, 32)
+	return n
 }
 
 // String describes the counts that are not 0.

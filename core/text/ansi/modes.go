@@ -28,6 +28,9 @@ type Modes struct {
 // IsAlternate reports whether the alternate screen is in use, as by a full-screen program.
 func (m *Modes) IsAlternate() bool { return m.alternate != 0 }
 
+// ReportsFocus reports whether the program wants FocusIn and FocusOut.
+func (m *Modes) ReportsFocus() bool { return m.changed[slices.Index(switches[:], 1004)] }
+
 // wraps reports whether text continues in the next row after the last column.
 func (m *Modes) wraps() bool { return !m.changed[slices.Index(switches[:], 7)] }
 

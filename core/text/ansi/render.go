@@ -20,7 +20,8 @@ func (s *Screen) Repaint() []byte {
 	return s.render(s.main.reachedRows(), s.tracker.Modes.IsAlternate())
 }
 
-// Snapshot is like Repaint, but also restores the position of each row. It is meant for a new Screen.
+// Snapshot is like Repaint, but also restores the position of each row, by scrolling the terminal's earlier text out of the
+// window. A program that addresses rows would otherwise draw over that text.
 func (s *Screen) Snapshot() []byte { return s.render(s.rows, true) }
 
 // Lines returns output that prints the scrollback and the screen in color, for a program that has exited. If the

@@ -76,6 +76,12 @@ func clamp(n, low, high int) int { return min(max(n, low), high) }
 // Size returns the size of the window.
 func (s *Screen) Size() (rows, cols int) { return s.rows, s.cols }
 
+// Cursor returns the cursor's position, counted from 1.
+func (s *Screen) Cursor() (row, col int) {
+	cursor := s.grid().cursor
+	return cursor.row + 1, min(cursor.col+1, s.cols)
+}
+
 // Pending returns how many of the last bytes belong to an incomplete character or escape sequence.
 func (s *Screen) Pending() int { return len(s.partialChar) + s.sequenceSize }
 

@@ -48,6 +48,8 @@ type Tracker struct {
 	Title string
 	// Alert is the text of the last desktop notification, or else Bell after a bell. The caller clears it.
 	Alert string
+	// OnQuery, if set, is called by Scan with each query, and the length of the output up to its end.
+	OnQuery func(query Query, end int)
 
 	state    parserState
 	sequence []byte // without its introducer
@@ -73,9 +75,16 @@ func (t *Tracker) Scan(output []byte) {
 	if t.state == inText && bytes.IndexByte(output, Escape) < 0 && bytes.IndexByte(output, bell) < 0 {
 		return
 	}
-	for _, b := range output {
-		if t.state != inText || b < ' ' {
-			t.scanByte(b)
+	for i, b := range output {
+		if t.state == inText && b >= ' ' {
+			continue
+		}
+		mayEndQuery := t.state == inControl && (b == 'n' || b == 'c' || b == 'h')
+		t.scanByte(b)
+		if mayEndQuery && t.OnQuery != nil {
+			if query := queryOf(string(t.sequence), b); query != noQuery {
+				t.OnQuery(query, i+1)
+			}
 		}
 	}
 }

@@ -1,0 +1,178 @@
+package shim
+
+import (
+	"bytes"
+	"fmt"
+	"math"
+	"slices"
+	"time"
+
+	"fleet.example/fleet/core/protocol/wire/frame"
+	"fleet.example/fleet/core/text/ansi"
+)
+
+// While no user is attached, the session host stands in for the terminal: it reports that the window lost focus, and answers
+// the queries that programs wait for.
+//
+// The invariant: no query is answered twice. A client's terminal gets only the queries after conn.liveFrom, because the client
+// strips them from older output. That offset and the session host's decision are both taken under session.mu.
+
+const (
+	// awayAfter is how long a client's heartbeat must be missing before its user counts as gone.
+	awayAfter = frame.Heartbeat + 15*time.Second
+	// maxReports limits the unsent reports. A program that asks faster gets no answer.
+	maxReports = 64
+	// maxUnreadReports limits the bytes that wait for a program that does not read its input.
+	maxUnreadReports = 4 << 10
+)
+
+// query is a request in the program's output that ends at an offset.
+type query struct {
+	kind ansi.Query
+	end  int64
+}
+
+// report is input for the program: `text`, or else the cursor's position after the output up to `at`.
+type report struct {
+	text string
+	at   int64
+}
+
+// standIn is guarded by session.mu. Its channel is nil if the session has no terminal.
+type standIn struct {
+	reports       chan report
+	expectsClient bool // the client that started the session has not attached yet
+	isAttended    bool // a user is attached, or expected
+	lostFocus     bool // the user's window last reported that it lost focus
+}
+
+func (s *session) adoptTerminal(t *terminal) {
+	s.terminal = t
+	s.standIn = standIn{reports: make(chan report, maxReports), expectsClient: s.cfg.Attached, isAttended: s.cfg.Attached}
+}
+
+// isInteractive reports whether a client may have a terminal. `fleet attach --detach` sends input, but shows no output.
+func (c *conn) isInteractive() bool {
+	return c.attached.Load() && c.request.Writer != "" && (c.request.Rows > 0 || c.request.From >= 0)
+}
+
+// noteAttached records where a new client's live output begins. The caller holds session.mu.
+func (s *session) noteAttached(c *conn, end int64) {
+	c.liveFrom = end
+	if s.standIn.expectsClient && !c.request.Reconnect { // it strips no queries
+		c.liveFrom = 0
+	}
+	s.standIn.expectsClient = false
+	if c.isInteractive() && !c.request.Reconnect {
+		s.standIn.lostFocus = false
+	}
+	s.updateFocus()
+}
+
+// setAway records whether a client's heartbeat is overdue.
+func (c *conn) setAway(away bool) {
+	if c.request.Confirms && c.away.Swap(away) != away {
+		c.s.mu.Lock()
+		defer c.s.mu.Unlock()
+		c.s.updateFocus()
+	}
+}
+
+// noteFocusReport remembers a window's own report, so that a reconnect does not claim the focus for a background window.
+func (s *session) noteFocusReport(input []byte) {
+	in, out := bytes.LastIndex(input, []byte(ansi.FocusIn)), bytes.LastIndex(input, []byte(ansi.FocusOut))
+	if s.terminal != nil && in != out {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		s.standIn.lostFocus = out > in
+	}
+}
+
+// updateFocus tells the program if the first user arrived or the last one left. The caller holds session.mu.
+func (s *session) updateFocus() {
+	st := &s.standIn
+	isAttended := st.expectsClient || s.hasUserBefore(math.MaxInt64)
+	if s.terminal == nil || isAttended == st.isAttended {
+		return
+	}
+	st.isAttended = isAttended
+	switch {
+	case !s.terminal.modes().ReportsFocus():
+	case isAttended && !st.lostFocus:
+		st.send(report{text: ansi.FocusIn})
+	default:
+		st.send(report{text: ansi.FocusOut})
+	}
+}
+
+// hasUserBefore reports whether a user's terminal gets live output from before an offset. The caller holds session.mu.
+func (s *session) hasUserBefore(offset int64) bool {
+	for c := range s.conns {
+		if c.isInteractive() && !c.away.Load() && c.liveFrom < offset {
+			return true
+		}
+	}
+	return false
+}
+
+// answer answers a query, unless a user's terminal will.
+func (s *session) answer(q query) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	st := &s.standIn
+	switch {
+	case q.kind == ansi.FocusQuery:
+		if !st.isAttended {
+			st.send(report{text: ansi.FocusOut})
+		}
+	case !st.expectsClient && !s.hasUserBefore(q.end):
+		for c := range s.conns {
+			if c.isInteractive() && c.away.Load() { // if it returns, it reconnects and strips the query
+				c.nc.Close()
+			}
+		}
+		st.send(report{q.kind.FixedAnswer(), q.end})
+	}
+}
+
+func (st *standIn) send(r report) {
+	select {
+	case st.reports <- r:
+	default:
+	}
+}
+
+// sendReports types the reports in order, until the command has exited. Live output does not wait for it.
+func (s *session) sendReports() {
+	from := new(writer)
+	firstClient := time.NewTimer(awayAfter)
+	defer firstClient.Stop()
+	for {
+		select {
+		case <-s.exited:
+			return
+		case <-firstClient.C:
+			s.mu.Lock()
+			s.standIn.expectsClient = false
+			s.updateFocus()
+			s.mu.Unlock()
+		case r := <-s.standIn.reports:
+			if r.text == "" {
+				r.text = s.cursorReport(r.at)
+			}
+			s.input.inject(from, r.text)
+		}
+	}
+}
+
+func (s *session) cursorReport(offset int64) string {
+	defer surviveEmulator()
+	s.transcribing.Lock()
+	defer s.transcribing.Unlock()
+	marks, _ := s.terminal.recentMarks()
+	if later := slices.IndexFunc(marks, func(mark checkpoint) bool { return mark.offset > offset }); later > 0 {
+		marks = marks[:later]
+	}
+	row, col := transcribe(s.cfg.Dir, s.spool, marks, offset).Cursor()
+	return fmt.Sprintf("\x1b[%d;%dR", row, col)
+}
