@@ -44,8 +44,13 @@ Set FLEET_STRICT=1 in every script, or pass --strict. Programs named fleet-NAME 
 
   - Machine names must be exact.
   - A label or fact key that no machine has is an error.
+  - An exclusion that matches no machine is an error if a selected machine
+    nearly matches it, as db1 does 'db-*', or env=prod does env!=production.
+    A different number is never a near miss, and ls only warns.
   - An empty selection fails in commands that act or wait, such as exec, run,
     cp and wait. Lists, and commands that converge on a state, succeed.
+  - --ignore-missing accepts unknown keys and empty selections, except for
+    near misses.
   - With --json or --jsonl, the document and exit code are the same for one
     machine as for many.
   - Output in JSON is always a string. If it is not UTF-8, a _b64 field
@@ -82,6 +87,10 @@ properties. Facts that machines report are not verified. A machine must match al
 pass. --all selects every machine. fleet queries the plane once, at the start.
 
   --reachable     skip machines that have no link
+  --ignore-missing
+                  accept an empty selection, and labels that no machine has,
+                  unless they look like typos; delete and uninstall instead
+                  skip the machines that are already gone
   --yes           confirm the selection, for commands that cannot be undone
   --dry-run       list the machines without connecting
   --parallel N    work on N machines at a time (default 16), or on a
@@ -90,7 +99,8 @@ pass. --all selects every machine. fleet queries the plane once, at the start.
                   finishes, and the other machines count as not begun
 
 For run and order submit, the plane enforces --parallel and --max-failed, and --parallel has no
-default: see fleet help rollouts. For run, a selector that matches no machine is an error.
+default: see fleet help rollouts. For run, a selector that matches no machine is an error without
+--ignore-missing.
 
 fleet reports one result per machine. Failures with the same cause share a message, and the
 summary includes the command to retry the machines that failed or were not started. The exit

@@ -95,6 +95,18 @@ func TestStrictModeOnHost(t *testing.T) {
 			t.Errorf("got %s", r)
 		}
 		w.fails(3, "failed: box", "exec", "--all", "--quiet", "--", "false")
+		if r := w.runScript("echo small >note; fleet cp -q --all note :note && fleet run -q -n --all -- true"); r != (result{}) {
+			t.Errorf("want no output from cp -q and run -q, got %s", r)
+		}
+	})
+
+	t.Run("a time limit covers a host that does not respond", func(t *testing.T) {
+		w.must("fleet", "mux", "stop")
+		if err := h.Suspend(); err != nil {
+			t.Fatal(err)
+		}
+		defer h.Resume()
+		w.fails(8, "the command was not started", "exec", "box", "--timeout", "1s", "--", "true")
 	})
 
 	t.Run("a token reports what it can see", func(t *testing.T) {

@@ -29,6 +29,7 @@ import (
 type cpOptions struct {
 	recursive bool
 	inPlace   bool
+	quiet     bool
 	timeout   time.Duration
 	workspace reach.WorkspaceFlag
 }
@@ -71,7 +72,7 @@ transferred.`,
 			command.Bool(&opts.recursive, "r", "copy directories with all their contents").Alias("recursive"),
 			inPlaceFlag(&opts.inPlace),
 			command.Duration(&opts.timeout, "timeout", 0, "give up on a machine after `D`; 0 means no limit"),
-		).With(cpSpec.Flags()...),
+		).With(cpSpec.Flags().With(fanout.QuietFlag(&opts.quiet)).For(fanout.ManyMachines)...),
 		Run: factory.Run(func(ctx context.Context, c *factory.Call) error { return runCp(ctx, c, via, opts) }),
 	}
 }
@@ -107,6 +108,7 @@ func runCp(ctx context.Context, c *factory.Call, via reach.Reach, opts cpOptions
 	if selection == nil {
 		return plan.marks.finish(plan.toNamedDestination(ctx, c))
 	}
+	selection.Quiet = opts.quiet
 	machines, err := selection.Machines(ctx, c, via.Find)
 	if err != nil {
 		return err
@@ -142,6 +144,9 @@ func (p *copyPlan) toSelectedMachine(ctx context.Context, one *fanout.One) (fano
 	summary, err := copier.copyInTime(ctx)
 	if summary == nil {
 		return fanout.ExitOutcome(err)
+	}
+	if p.opts.quiet {
+		return fanout.Outcome{Document: summary}, err
 	}
 	return fanout.Outcome{Document: summary, Words: "copied " + phrase.DiskSize(summary.Bytes)}, err
 }
@@ -291,6 +296,9 @@ func (cp *copier) emptySummary() *wire.Copy {
 func (cp *copier) copyOne(ctx context.Context, src, dst copyEnd, summary *wire.Copy) error {
 	t := newTransfer(cp.call.Call, src, dst, cp.opts.recursive)
 	t.inPlace = cp.opts.inPlace
+	if cp.opts.quiet {
+		t.display.w = nil // as with scp -q
+	}
 	t.hidesProblems = cp.returnsProblem
 	cp.marks.apply(ctx, t)
 	result, err := t.run(ctx)

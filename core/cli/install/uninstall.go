@@ -131,7 +131,7 @@ func (opts *uninstallOptions) uninstallHost(ctx context.Context, e *installenv.E
 		return err
 	}
 	// These are the flags that select and pace machines, without --yes and --ignore-missing.
-	forMachines := fanout.Spec{}.Flags()
+	forMachines := slices.DeleteFunc(fanout.Spec{}.Flags(), func(f command.Flag) bool { return command.Flags{f}.Has("ignore-missing") })
 	if len(c.Args) != 1 || c.FirstGiven(forMachines) != "" || opts.orOrder.HasCanaries() {
 		return fault.Usagef("uninstalling by SSH destination takes a single HOST, and cannot be combined with a selector, --canary, --parallel, --max-failed or --dry-run")
 	}
@@ -156,7 +156,7 @@ func (opts *uninstallOptions) uninstallHost(ctx context.Context, e *installenv.E
 	in.AcceptLostWork = opts.acceptLostWork
 	in.RemoveKeys = opts.removeKeys
 	progress := installenv.ShowProgress(c.Call, in)
-	o.IgnoreMissing = uninstallSpec.IgnoresMissing(c.Call)
+	o.IgnoreMissing = fanout.IgnoresMissing(c.Call)
 	if c.Interactive() && !c.WantsJSON() {
 		in.Ask = progress.Ask(c.Call)
 	}

@@ -43,7 +43,7 @@ A date means the start of that day in local time, so January is --since 2026-01-
 Without MACHINE or a selector, fleet lists events for all machines. The plane keeps 300 events
 per machine until the machine is deleted. CSV output uses UTC for times and seconds for
 durations.`,
-		Flags: command.JSONFlags(false).With(fanout.SelectFlags()...).With(
+		Flags: command.JSONFlags(false).With(fanout.SelectFlags()...).With(fanout.IgnoreMissingFlag()...).With(
 			command.String(&opts.since, "since", "", "only events since `TIME`: 7d, or 2026-01-01 (default: 30 days before the end)"),
 			command.String(&opts.until, "until", "", "only events that began before `TIME`"),
 			command.NoHeaderFlag(),

@@ -54,7 +54,7 @@ also includes warnings, such as health_failing.
 MACHINE lists all machines with that ID or name or, if there are none, with that prefix. If
 machines share a name, the table adds your link's account and the start of each ID, which you
 can use as MACHINE.`,
-		Flags: command.ListFlags().With(fanout.SelectFlags()...).With(
+		Flags: command.ListFlags().With(fanout.SelectFlags()...).With(fanout.IgnoreMissingFlag()...).With(
 			command.Strings(&opts.releases, "release", "select by the version of a release: `NAME=VERSION`, NAME!=VERSION, or NAME for any"),
 			command.String(&opts.output, "output", "", "`FORMAT`: wide, csv, ansible, or columns separated by commas").Alias("o").SetAnywhere(&opts.outputSet),
 			command.String(&opts.countBy, "count-by", "", "count the machines by their values in `COLUMNS`").SetAnywhere(&opts.counts),
@@ -155,7 +155,7 @@ func runLs(ctx context.Context, c *factory.Call, opts lsOptions) error {
 	if err := printMachines(ctx, c.Call, layout, listed); err != nil {
 		return err
 	}
-	return fanout.CheckSelector(ctx, c.Call, client, filter, listed.count)
+	return fanout.WarnOfTypos(ctx, c.Call, client, filter, listed.count)
 }
 
 // requireReleases returns an error if the plane would show every machine without a version.

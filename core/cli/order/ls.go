@@ -64,7 +64,7 @@ whenever it changes.`,
 			command.String(&opts.submitter, "submitter", "", "only orders that `PERSON` submitted").SetAnywhere(&opts.submitterSet),
 			command.String(&opts.since, "since", "", "only orders submitted since `TIME`: 24h, or 2026-01-31"),
 			command.Int(&opts.limit, "limit", 0, "only the latest `N` orders; 0 lists all").SetAnywhere(&opts.limitSet),
-			command.Bool(&opts.watch, "watch", "keep the list up to date until you interrupt fleet")), fanout.SelectFlags()...),
+			command.Bool(&opts.watch, "watch", "keep the list up to date until you interrupt fleet")), fanout.SelectFlags().With(fanout.IgnoreMissingFlag()...)...),
 		Run: factory.Run(opts.run)}
 }
 

@@ -88,7 +88,7 @@ func (opts *runOptions) publish(ctx context.Context, c *factory.Call, client *ba
 	if err != nil {
 		return err
 	}
-	if err := fanout.RequireKnownKeys(ctx, c.Call, client.Client, wire.MachineFilter{Selector: selection.Selector()}); err != nil {
+	if err := fanout.CheckReleaseSelection(ctx, c.Call, client.Client, *draft.Machines.Filter()); err != nil {
 		return err
 	}
 	draft.Job = job
@@ -111,7 +111,7 @@ func (opts *runOptions) publish(ctx context.Context, c *factory.Call, client *ba
 	if err != nil {
 		return err
 	}
-	return releasecmd.Follow(ctx, client, book, sent, releasecmd.Following{Many: selection.Many(), Group: opts.group, Detach: opts.detach})
+	return releasecmd.Follow(ctx, client, book, sent, releasecmd.Following{Many: selection.Many(), Group: opts.group, Detach: opts.detach, Quiet: opts.quiet})
 }
 
 // endDryRun gives a script one result for each selected machine, as the dry run of any fleet run does. A person has read the plan.

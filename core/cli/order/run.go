@@ -27,6 +27,7 @@ type runOptions struct {
 	to      destination    // only for fleet run
 	detach  bool
 	group   bool
+	quiet   bool // only for fleet run
 	yes     bool
 	wait    bool // only for fleet order submit
 	// submitOnly is set for fleet order submit. Its orders do not wait for earlier ones and have the ID of their batch, and
@@ -78,7 +79,7 @@ available as fleet order run.`,
 			opts.flags(time.Hour, "stop the command after it has run for `D`; 0 means no limit"),
 			command.Flags{opts.to.flag()}.For("files"),
 			command.Flags{command.Bool(&opts.detach, "detach", "print the batch ID and do not wait"), fanout.GroupFlag(&opts.group)},
-			runSpec.Flags(),
+			runSpec.Flags().With(fanout.QuietFlag(&opts.quiet)).For(fanout.ManyMachines),
 		),
 		Run: factory.Run(func(ctx context.Context, c *factory.Call) error { return opts.run(ctx, c, via, runSpec) }),
 	}
@@ -97,6 +98,7 @@ func (opts *runOptions) run(ctx context.Context, c *factory.Call, via reach.Reac
 	if err != nil {
 		return err
 	}
+	selection.Quiet = opts.quiet
 	if err := opts.checkSubmit(selection.Many()); err != nil {
 		return err
 	}
@@ -128,8 +130,8 @@ func (opts *runOptions) run(ctx context.Context, c *factory.Call, via reach.Reac
 	if job.Machines, err = selection.Machines(ctx, c, client.FindMachine); err != nil {
 		return err
 	}
-	if len(job.Machines) == 0 && !opts.submitOnly {
-		return fanout.ErrNoMatch()
+	if len(job.Machines) == 0 && !opts.submitOnly && !selection.IgnoreMissing {
+		return selection.ErrNoMatch(ctx, c)
 	}
 	if selection.DryRun || len(job.Machines) == 0 {
 		return selection.Each(ctx, c, job.Machines, nil, nil)
@@ -165,6 +167,9 @@ func (opts *runOptions) run(ctx context.Context, c *factory.Call, via reach.Reac
 		defer noteFetch(ctx, c.Call, client, request.Batch)
 	}
 	report := follow.NewReport(c, follow.MachinesOf(members), selection.Many(), opts.group)
+	if opts.quiet && !opts.detach { // the batch ID is the result of --detach
+		report.Silence()
+	}
 	err = client.Follow(ctx, report, request.Batch, members, opts.detach)
 	if err != nil && !opts.detach {
 		adviseCorrectedRun(c.Call, selection, report, request.Batch)

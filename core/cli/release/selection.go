@@ -8,7 +8,6 @@ import (
 	"fleet.example/fleet/core/cli/support/batchcmd"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/remote/fanout"
 	"fleet.example/fleet/core/text/nameset"
 	"fleet.example/fleet/core/workstation/release/history"
@@ -25,16 +24,17 @@ func (o *selectOptions) flags() command.Flags {
 		command.Strings(&o.labels, "selector", "select by labels, `K=V,K2!=V2` or 'K in (A,B)'").Alias("l"),
 		command.Bool(&o.all, "all", "select all machines"),
 		command.Strings(&o.except, "except", "exclude `MACHINE`, which can be a range or a pattern"),
+		command.Bool(new(bool), "ignore-missing", "accept labels that no machine has"), // fanout.CheckReleaseSelection reads it
 	}
 }
 
-// checkedSelection is selection, and in strict mode also rejects a label key that no machine has.
+// checkedSelection is selection, and in strict mode also rejects a label key that no machine has, and a mistyped exclusion.
 func (o *selectOptions) checkedSelection(ctx context.Context, c *command.Call, client *batchcmd.Client) (*history.Selection, error) {
 	s, err := o.selection(c.Args[1:])
 	if s == nil || err != nil {
 		return s, err
 	}
-	return s, fanout.RequireKnownKeys(ctx, c, client.Client, wire.MachineFilter{Selector: s.Selector})
+	return s, fanout.CheckReleaseSelection(ctx, c, client.Client, *s.Filter())
 }
 
 // selection returns nil if neither the flags nor the MACHINE arguments select anything.

@@ -20,7 +20,7 @@ import (
 // and its warnings.
 
 func quietFlag(into *bool) command.Flag {
-	return command.Bool(into, "quiet", "print nothing on success, and one summary on failure; JSON is still printed")
+	return command.Bool(into, "quiet", "print nothing on success, and one summary on failure; JSON is still printed").Alias("q")
 }
 
 // silenced returns a call that drops all text if "quiet" is set.

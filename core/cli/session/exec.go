@@ -63,8 +63,8 @@ terminal, fleet shows which machines it is waiting for.
 
 When --timeout expires, fleet sends SIGTERM to the command and every process it started, then
 SIGKILL five seconds later. The timeout applies to each machine separately, starting when fleet
-begins to connect. fleet itself enforces it; for a limit that holds without a connection, use
-fleet run.
+begins to connect. Waiting for a check-in or a sudo password does not count. fleet itself enforces
+the timeout; for a limit that holds without a connection, use fleet run.
 
 With --jsonl, output is {"machine","name","stream","data"}, with data_b64 instead of data if it
 is not UTF-8. Each machine's result, including the exit code, follows its output. With --json
@@ -95,7 +95,7 @@ run.`,
 				opts.detachKey.Flag(),
 				command.String(&opts.rejoin, quick.RejoinFlag, "", "reattach at `SESSION@OFFSET` to a session that this command has already started").Hidden(),
 			}.For("detaching and reattaching"),
-			execSpec.Flags().With(command.Bool(&opts.quiet, "quiet", "print a summary only if a machine fails; useful under cron").Alias("q")).For(fanout.ManyMachines),
+			execSpec.Flags().With(fanout.QuietFlag(&opts.quiet)).For(fanout.ManyMachines),
 		),
 		Mux: command.Mux{Begins: command.BeginsItself, Only: opts.fitsMux},
 		Run: factory.Run(func(ctx context.Context, c *factory.Call) error { return runExec(ctx, c, via, opts) }),
@@ -204,7 +204,11 @@ type execRun struct {
 
 // onMachine runs the command on one machine.
 func (r *execRun) onMachine(ctx context.Context, one *fanout.One) (fanout.Outcome, error) {
-	agent, err := r.via.AgentOf(ctx, one)
+	opening := ctx
+	if r.opts.timeout > 0 {
+		opening = reach.WithLoginLimit(ctx, r.opts.timeout, errNotStartedWithin(r.opts.timeout))
+	}
+	agent, err := r.via.AgentOf(opening, one)
 	if err != nil {
 		return fanout.Outcome{}, err
 	}
@@ -216,16 +220,16 @@ func (r *execRun) onMachine(ctx context.Context, one *fanout.One) (fanout.Outcom
 	if err != nil {
 		return fanout.Outcome{}, err
 	}
-	if namesake, err := r.opts.name.latest(ctx, agent); err != nil {
+	deadline := time.Now().Add(r.opts.timeout)
+	if err := r.checkNameIsFree(ctx, agent, deadline); err != nil {
 		return fanout.Outcome{}, err
-	} else if namesake != nil && !sessionEnded(*namesake) {
-		return fanout.Outcome{}, errNameTaken(agent, namesake)
 	}
 	ctx = reach.ShowPrepare(ctx, r.call, one, r.request.Workspace)
 	session := newRemoteCommand(agent, r.request, r.opts.sshAgent)
 	session.behalf = r.via.Behalf
 	session.detachKey = r.opts.detachKey
 	session.timeout = r.opts.timeout
+	session.deadline = deadline
 	if resume.session != "" {
 		session.request.ID = resume.session
 		session.resume = resume

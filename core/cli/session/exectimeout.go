@@ -9,6 +9,7 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire/frame"
+	"fleet.example/fleet/core/remote/reach"
 )
 
 // signalGrace is how long a command has to end after each signal of --timeout.
@@ -27,9 +28,12 @@ func (r *remoteCommand) transferWithin(ctx context.Context, local agentclient.At
 		select {
 		case <-within.Done():
 			return
-		case <-time.After(r.timeout):
+		case <-time.After(time.Until(r.deadline)):
 		}
 		expired = true
+		if r.agent.WasNeverReached() { // there is nothing to signal
+			return
+		}
 		for _, signal := range []string{"TERM", "KILL"} {
 			grace, cancel := context.WithTimeout(within, signalGrace)
 			r.agent.Signal(grace, r.request.ID, signal) // only the end of the transfer shows that a signal has worked
@@ -43,9 +47,32 @@ func (r *remoteCommand) transferWithin(ctx context.Context, local agentclient.At
 	switch {
 	case !expired || ctx.Err() != nil:
 		return exit, err
+	case r.agent.WasNeverReached():
+		return nil, errNotStartedWithin(r.timeout)
 	case err == nil:
 		return nil, fault.New(fault.NotYet, codeTimedOut, "the command was stopped after %s (--timeout)", r.timeout)
 	}
 	return nil, fault.New(fault.NotYet, codeTimedOut, "the command timed out after %s (--timeout), but the machine did not confirm that it stopped, so it may still be running", r.timeout).
 		WithHint("fleet sessions %s --running", command.Quote(r.agent.One.Label()))
+}
+
+func errNotStartedWithin(timeout time.Duration) error {
+	return fault.New(fault.NotYet, codeTimedOut, "the machine did not respond within %s (--timeout), so the command was not started", timeout)
+}
+
+// checkNameIsFree returns an error if a running session has the name of --name. It gives up at the deadline of --timeout.
+func (r *execRun) checkNameIsFree(ctx context.Context, agent *reach.Agent, deadline time.Time) error {
+	if r.opts.timeout > 0 {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithDeadline(ctx, deadline)
+		defer cancel()
+	}
+	namesake, err := r.opts.name.latest(ctx, agent)
+	switch {
+	case err != nil && r.opts.timeout > 0 && !time.Now().Before(deadline):
+		return errNotStartedWithin(r.opts.timeout)
+	case err == nil && namesake != nil && !sessionEnded(*namesake):
+		return errNameTaken(agent, namesake)
+	}
+	return err
 }

@@ -27,6 +27,7 @@ type remoteCommand struct {
 	resume resumePoint
 	// timeout is the command's time limit, or 0.
 	timeout   time.Duration
+	deadline  time.Time // when that limit expires
 	detachKey attach.DetachKey
 }
 

@@ -193,7 +193,7 @@ func (s *Selection) isBroken(r wire.Result) bool {
 
 // printSummary names the machines that are left to do. The counts come last, where scripts expect them.
 func (s *Selection) printSummary(c *command.Call, left Left, machines int) {
-	if s.Quiet && machines > 0 && len(left.Failed)+len(left.NotBegun) == 0 {
+	if s.Quiet && (machines > 0 || s.IgnoreMissing) && len(left.Failed)+len(left.NotBegun) == 0 {
 		return
 	}
 	left.PrintFailed(c)

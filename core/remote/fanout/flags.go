@@ -67,6 +67,8 @@ func (s Spec) flags(o *options) command.Flags {
 	if s.Destructive {
 		flags = append(flags, command.Bool(&o.yes, "yes", "confirm the command when you use a selector or --all"))
 		flags = append(flags, command.Bool(&o.ignoreMissing, "ignore-missing", "skip machines that do not exist, so that the command is safe to rerun"))
+	} else {
+		flags = append(flags, ignoreMissingFlag(&o.ignoreMissing)...)
 	}
 	flags = append(flags, command.Bool(&o.DryRun, "dry-run", "only list the machines"))
 	if s.Paced {
@@ -80,11 +82,22 @@ func (s Spec) flags(o *options) command.Flags {
 		command.Int(&o.MaxFailed, "max-failed", 0, "skip the remaining machines after `N` failures; 0 means no limit").SetOutsideConfig(&o.MaxFailedGiven))
 }
 
-// IgnoresMissing reports whether the command line has --ignore-missing, for a command that does not call Parse.
-func (s Spec) IgnoresMissing(c *command.Call) bool {
-	var o options
-	c.Bind(s.flags(&o))
-	return o.ignoreMissing
+// IgnoreMissingFlag returns --ignore-missing, for a command that has no Spec. IgnoresMissing reads it.
+func IgnoreMissingFlag() command.Flags { return ignoreMissingFlag(new(bool)) }
+
+func ignoreMissingFlag(into *bool) command.Flags {
+	return command.Flags{command.Bool(into, "ignore-missing", "accept an empty selection, and labels that no machine has")}.InTopic()
+}
+
+// IgnoresMissing reports whether the command line has --ignore-missing.
+func IgnoresMissing(c *command.Call) (ignores bool) {
+	c.Bind(ignoreMissingFlag(&ignores))
+	return ignores
+}
+
+// QuietFlag returns -q. It is for Selection.Quiet or Report.Silence.
+func QuietFlag(into *bool) command.Flag {
+	return command.Bool(into, "quiet", "print a summary only if a machine fails; useful under cron").Alias("q")
 }
 
 func allFlag(into *bool) command.Flag { return command.Bool(into, "all", "select every machine") }

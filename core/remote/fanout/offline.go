@@ -2,6 +2,7 @@ package fanout
 
 import (
 	"cmp"
+	"maps"
 	"slices"
 
 	"fleet.example/fleet/core/cli/support/factory"
@@ -55,7 +56,7 @@ func (s *Selection) listedLocally(c *factory.Call, outage *fault.Error) ([]looku
 			return nil, outage
 		}
 	}
-	if len(machines) == 0 {
+	if len(machines) == 0 || (s.strict && excludesNearMiss(s.filter, machines, labels)) {
 		return nil, outage
 	}
 	reason := "the plane is unreachable"
@@ -78,4 +79,13 @@ func hasEachKey(labels map[string]map[string]string, selector string) bool {
 		}
 	}
 	return !slices.ContainsFunc(labelTerms(selector), func(term wire.SelectorTerm) bool { return !known[term.Key] })
+}
+
+// excludesNearMiss reports whether a filter excludes a value that no signed label has, but that a selected machine nearly has.
+func excludesNearMiss(f wire.MachineFilter, selected []lookup.Machine, labels map[string]map[string]string) bool {
+	return slices.ContainsFunc(valueConditions(f, true), func(c condition) bool {
+		matches, _ := lookup.MatchLabels(c.filter.Selector) // it comes from a valid selector
+		isSimilar := func(m lookup.Machine) bool { return c.similar(wire.Machine{Labels: labels[m.ID]}) != "" }
+		return slices.ContainsFunc(selected, isSimilar) && !slices.ContainsFunc(slices.Collect(maps.Values(labels)), matches)
+	})
 }

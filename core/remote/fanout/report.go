@@ -79,11 +79,12 @@ func documentOf(m lookup.Machine, res Result) wire.Result {
 // document. Each machine is known by its index, and gets exactly one result. A Report is safe for concurrent use.
 type Report struct {
 	*console
-	layout    Layout
-	namesakes map[string]int // how many machines have each name
-	width     int            // of the column of names
-	causes    Causes
-	collector collector
+	layout     Layout
+	namesakes  map[string]int // how many machines have each name
+	width      int            // of the column of names
+	causes     Causes
+	collector  collector
+	isSilenced bool
 
 	mu     sync.Mutex // taken before the mutex of the console
 	rows   []row
@@ -304,3 +305,12 @@ func (r *Report) Flush() {
 	groups.Print(r.stdout(), r.stderr()) // the console records a failed write
 	r.causes.Flush()
 }
+
+// Silence applies -q: the report prints the machines' output and their failures, but nothing about successes or delays.
+func (r *Report) Silence() {
+	r.layout.Successes = NoSuccesses
+	r.isSilenced = true
+}
+
+// IsSilenced reports whether Silence was called.
+func (r *Report) IsSilenced() bool { return r.isSilenced }

@@ -29,7 +29,8 @@ type Selection struct {
 	Quiet bool
 	// Confirmed is true if a destructive command has --yes.
 	Confirmed bool
-	// IgnoreMissing is true if names and patterns without a machine are not errors.
+	// IgnoreMissing is true if patterns, labels and whole selections without a machine are not errors. A destructive
+	// command also skips names without a machine, and accepts near misses when nothing is left.
 	IgnoreMissing bool
 	// LoginExpired is set by Machines if it could not ask the plane for that reason. See Spec.LoginOptional.
 	LoginExpired bool
@@ -125,7 +126,7 @@ func (s Spec) parse(c *command.Call, args []string) (*Selection, error) {
 		return nil, err
 	}
 	namesSeveral := len(args) > 1 || slices.ContainsFunc(args, IsSet)
-	canDrop := len(sel.except) > 0 || o.reachable || o.ignoreMissing
+	canDrop := len(sel.except) > 0 || o.reachable || (o.ignoreMissing && s.Destructive)
 	sel.many = sel.bySelector() || namesSeveral || canDrop || c.AlwaysLists()
 	sel.strict = c.Strict
 	sel.IgnoreMissing = o.ignoreMissing
@@ -186,7 +187,7 @@ func (s *Selection) Machines(ctx context.Context, c *factory.Call, find Find) ([
 			continue // a range can have gaps
 		}
 		m, err := find(ctx, c, word)
-		if s.IgnoreMissing && isMissing(err) {
+		if s.IgnoreMissing && s.Spec.Destructive && isMissing(err) {
 			missing = append(missing, word)
 			continue
 		}
@@ -214,8 +215,8 @@ func (s *Selection) Machines(ctx context.Context, c *factory.Call, find Find) ([
 	}
 	out = s.withoutUnlinked(c.Call, out)
 	needsOne := s.Spec.Acts || s.Spec.Waits
-	if len(out) == 0 && s.strict && needsOne {
-		return nil, ErrNoMatch()
+	if len(out) == 0 && s.strict && needsOne && !s.IgnoreMissing {
+		return nil, s.ErrNoMatch(ctx, c)
 	}
 	s.resolve(len(out))
 	return out, nil
@@ -256,25 +257,20 @@ func (s *Selection) listedByPlane(ctx context.Context, c *factory.Call, filter *
 	if err != nil {
 		return nil, err
 	}
-	filter.Except = "" // withoutExceptions checks them
-	list, leftOut, err := s.places(ctx, p, client, *filter)
+	wide := *filter
+	wide.Except = "" // withoutExceptions checks them
+	list, leftOut, err := s.places(ctx, p, client, wide)
 	if err != nil {
 		return nil, err
 	}
-	checked := *c.Call
-	if s.IgnoreMissing && len(list) == 0 {
-		checked.Strict = false // an earlier run may have removed the last machine with a label
-	}
-	if err := CheckSelector(ctx, &checked, client, s.filter, len(list)); err != nil {
+	if err := s.checkSpelling(ctx, c.Call, client, *filter, len(list)); err != nil {
 		return nil, err
 	}
 	if !s.Spec.ReadsOnly && len(list) > 0 {
 		NoteFacts(c.Call, s.filter)
 	}
-	for _, pattern := range s.words.Patterns {
-		if !s.bySelector() && !s.IgnoreMissing && !slices.ContainsFunc(list, func(m wire.MachinePlace) bool { return nameset.Match(pattern, m.Name) }) {
-			return nil, fault.New(fault.NotFound, wire.CodeNotFound, "no machine matches %q", pattern).WithHint("fleet ls lists the machines")
-		}
+	if err := s.checkPatterns(ctx, client, list); err != nil {
+		return nil, err
 	}
 	if p.Team().Mode().InDepot() && slices.ContainsFunc(list, func(m wire.MachinePlace) bool { return !p.Links().Has(m.ID) }) {
 		c.Factory.FetchTeam() // the planes of one command share their links
@@ -298,6 +294,7 @@ func (s *Selection) withoutExceptions(ctx context.Context, c *factory.Call, mach
 		known[m.ID] = true
 	}
 	except := slices.Clone(s.except)
+	var unmatched []string
 	for _, word := range s.except {
 		switch {
 		case known[word]:
@@ -308,11 +305,17 @@ func (s *Selection) withoutExceptions(ctx context.Context, c *factory.Call, mach
 			}
 			except = append(except, m.ID) // its link may have an older name
 		case !slices.ContainsFunc(machines, func(m lookup.Machine) bool { return nameset.Match(word, m.Name) }):
-			c.Notef("warning: --except %s matches no machine", command.Quote(word))
+			unmatched = append(unmatched, word)
 		}
 	}
 	set := nameset.NewSet(except)
-	return slices.DeleteFunc(machines, func(m lookup.Machine) bool { return set.Has(m.Name, m.ID) }), nil
+	machines = slices.DeleteFunc(machines, func(m lookup.Machine) bool { return set.Has(m.Name, m.ID) })
+	for _, pattern := range unmatched {
+		if err := s.checkExcepted(ctx, c, pattern, machines); err != nil {
+			return nil, err
+		}
+	}
+	return machines, nil
 }
 
 // withoutUnlinked applies --reachable.
@@ -337,16 +340,11 @@ func (s *Selection) withoutUnlinked(c *command.Call, machines []lookup.Machine) 
 	return machines
 }
 
-// ErrNoMatch returns the error of a command that needs at least one machine.
-func ErrNoMatch() error {
-	return fault.New(fault.NotFound, wire.CodeNotFound, "the selector matches no machine").WithHint("fleet ls lists the machines")
-}
-
 // ReportNone ends a command that can leave orders, and has selected no machine. It prints an empty list if that is a
-// success: in strict mode, and after an earlier run has removed the machines.
+// success: in strict mode, with --ignore-missing, and after an earlier run has removed the machines.
 func (s *Selection) ReportNone(ctx context.Context, c *factory.Call) error {
-	if !s.strict && !s.Spec.Destructive {
-		return ErrNoMatch()
+	if !s.strict && !s.Spec.Destructive && !s.IgnoreMissing {
+		return s.ErrNoMatch(ctx, c)
 	}
 	return s.each(ctx, c, nil, nil, nil)
 }

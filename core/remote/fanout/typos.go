@@ -13,26 +13,44 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/nameset"
 )
 
-// CheckSelector reports the labels, facts and releases of a filter that no machine has. A condition such as name!=web-1
-// would otherwise silently select every machine. "found" is the number of selected machines.
+// CheckSelector reports the labels, facts and releases of a filter that no machine has, and its near misses. A condition such as
+// name!=web-1 would otherwise silently select every machine. "found" is the number of selected machines.
 //
-// An unknown label or fact is an error in strict mode, and otherwise a warning. An unknown release is always a warning,
-// because it may be on its way.
+// An unknown label or fact is an error in strict mode, and otherwise a warning. --ignore-missing accepts it, unless it is a near
+// miss. An unknown release is always a warning, because it may be on its way.
 func CheckSelector(ctx context.Context, c *command.Call, client *planeclient.Client, f wire.MachineFilter, found int) error {
+	if err := checkKeys(ctx, c, client, f, found, IgnoresMissing(c)); err != nil {
+		return err
+	}
+	if err := checkValues(ctx, c, client, f, found, IgnoresMissing(c)); err != nil {
+		return err
+	}
+	return checkExceptedNames(ctx, c, client, f)
+}
+
+// unknownKey describes a key that no machine has.
+type unknownKey struct {
+	message    string
+	isNearMiss bool
+}
+
+// checkKeys is the part of CheckSelector that concerns keys.
+func checkKeys(ctx context.Context, c *command.Call, client *planeclient.Client, f wire.MachineFilter, found int, ignoresMissing bool) error {
 	facts, _ := wire.ParseFactConditions(f.Facts) // Filter has checked both
 	releases, _ := wire.ParseReleaseConditions(f.Releases)
 	badLabels, labelsErr := unknownLabels(ctx, client, f.Selector, found)
 	badFacts, factsErr := unknownKeys(ctx, client, "fact", doubtfulKeys(facts, found), func(m wire.Machine) []string {
 		return slices.Collect(maps.Keys(m.Facts))
 	})
-	problems := slices.Concat(badLabels, badFacts)
+	problems := slices.DeleteFunc(slices.Concat(badLabels, badFacts), func(p unknownKey) bool { return ignoresMissing && !p.isNearMiss })
 	if err := cmp.Or(labelsErr, factsErr); err != nil && c.Strict {
 		return fmt.Errorf("cannot check the selector's keys: %w", err)
 	}
 	if len(problems) > 0 && c.Strict {
-		return errUnknownKey(problems[0])
+		return problems[0].asError()
 	}
 	badReleases, _ := unknownKeys(ctx, client, "release", doubtfulKeys(releases, found), func(m wire.Machine) (names []string) {
 		for _, r := range m.Releases {
@@ -41,22 +59,46 @@ func CheckSelector(ctx context.Context, c *command.Call, client *planeclient.Cli
 		return names
 	})
 	for _, problem := range slices.Concat(problems, badReleases) {
-		c.Notef("warning: %s", problem)
+		c.Notef("warning: %s", problem.message)
 	}
 	return nil
 }
 
-// RequireKnownKeys is the strict part of CheckSelector, for a command that must fail before it knows its machines.
+// RequireKnownKeys returns the error of CheckSelector for an unknown key, for a command that must fail before it knows its machines.
 func RequireKnownKeys(ctx context.Context, c *command.Call, client *planeclient.Client, f wire.MachineFilter) error {
 	if !c.Strict {
 		return nil
 	}
 	f.Releases = ""
-	return CheckSelector(ctx, c, client, f, 0)
+	return checkKeys(ctx, c, client, f, 0, IgnoresMissing(c))
 }
 
-func errUnknownKey(problem string) error {
-	return fault.New(fault.NotFound, "unknown_key", "%s", problem).WithHint("if the key is correct, add --strict=false to this command")
+// WarnOfTypos is CheckSelector for a list, which has passed RequireKnownKeys. It only warns, even in strict mode.
+func WarnOfTypos(ctx context.Context, c *command.Call, client *planeclient.Client, f wire.MachineFilter, found int) error {
+	lenient := *c
+	lenient.Strict = false
+	return CheckSelector(ctx, &lenient, client, f, found)
+}
+
+// CheckReleaseSelection is CheckSelector for a release, which selects its machines by their signed entries.
+func CheckReleaseSelection(ctx context.Context, c *command.Call, client *planeclient.Client, f wire.MachineFilter) error {
+	if err := RequireKnownKeys(ctx, c, client, f); err != nil {
+		return err
+	}
+	if err := checkConditions(ctx, c, client, valueConditions(f, true), f); err != nil {
+		return err
+	}
+	return checkExceptedNames(ctx, c, client, f)
+}
+
+const codeUnknownKey = "unknown_key"
+
+func (k unknownKey) asError() error {
+	err := fault.New(fault.NotFound, codeUnknownKey, "%s", k.message)
+	if k.isNearMiss {
+		return err.WithHint(spellingHint)
+	}
+	return err.WithHint("if the key is correct, add --ignore-missing")
 }
 
 // doubtfulKeys returns the keys of the conditions, without those that a selected machine must have.
@@ -73,7 +115,7 @@ var errAllKeysSeen = errors.New("each key was seen on a machine")
 
 // unknownKeys describes the keys that no machine has. It reads machines until it has seen each key, because the plane
 // indexes only labels.
-func unknownKeys(ctx context.Context, client *planeclient.Client, kind string, keys []string, keysOf func(wire.Machine) []string) (problems []string, err error) {
+func unknownKeys(ctx context.Context, client *planeclient.Client, kind string, keys []string, keysOf func(wire.Machine) []string) (problems []unknownKey, err error) {
 	if len(keys) == 0 {
 		return nil, nil
 	}
@@ -94,17 +136,21 @@ func unknownKeys(ctx context.Context, client *planeclient.Client, kind string, k
 	}
 	slices.Sort(examples)
 	for _, key := range keys {
-		problems = append(problems, fmt.Sprintf("no machine has the %s %s%s", kind, key, similarKeys(key, examples)))
+		problems = append(problems, describeUnknownKey(kind, key, examples))
 	}
 	return problems, nil
 }
 
-// similarKeys ends a message about an unknown key.
-func similarKeys(key string, known []string) string {
-	if near := command.Nearest(key, known); len(near) > 0 {
-		return "; did you mean " + strings.Join(near, " or ") + "?"
+func describeUnknownKey(kind, key string, known []string) unknownKey {
+	similar := slices.DeleteFunc(slices.Clone(known), func(other string) bool { return !nameset.NearKey(key, other) })
+	problem := unknownKey{"no machine has the " + kind + " " + key, len(similar) > 0}
+	if !problem.isNearMiss {
+		similar = command.Nearest(key, known)
 	}
-	return ""
+	if len(similar) > 0 {
+		problem.message += "; did you mean " + strings.Join(similar, " or ") + "?"
+	}
+	return problem
 }
 
 // labelTerms returns one term for each condition of a selector. Other code reports a malformed one.
@@ -118,7 +164,7 @@ func labelTerms(selector string) wire.Selector {
 }
 
 // unknownLabels describes the keys of a selector that no machine has.
-func unknownLabels(ctx context.Context, client *planeclient.Client, selector string, found int) (problems []string, err error) {
+func unknownLabels(ctx context.Context, client *planeclient.Client, selector string, found int) (problems []unknownKey, err error) {
 	terms := slices.DeleteFunc(labelTerms(selector), func(t wire.SelectorTerm) bool { return found > 0 && !t.Not }) // a selected machine has the key
 	if len(terms) == 0 {
 		return nil, nil
@@ -141,15 +187,17 @@ func unknownLabels(ctx context.Context, client *planeclient.Client, selector str
 	return problems, nil
 }
 
-func describeUnknownLabel(term wire.SelectorTerm, known []string) string {
-	advice := similarKeys(term.Key, known)
+func describeUnknownLabel(term wire.SelectorTerm, known []string) unknownKey {
+	var advice string
 	switch {
 	case slices.Contains(known, "group."+term.Key):
-		advice = "; did you mean group." + term.Key + "?"
+		advice = "did you mean group." + term.Key + "?"
 	case term.Key == "name" && term.Not:
-		advice = "; to exclude a machine by name, use --except"
+		advice = "to exclude a machine by name, use --except"
 	case term.Key == "name":
-		advice = "; pass machine names as arguments"
+		advice = "pass machine names as arguments"
+	default:
+		return describeUnknownKey("label", term.Key, known)
 	}
-	return "no machine has the label " + term.Key + advice
+	return unknownKey{"no machine has the label " + term.Key + "; " + advice, true}
 }

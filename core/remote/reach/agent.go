@@ -56,6 +56,12 @@ func (a *Agent) Close() {
 	a.Target.Close()
 }
 
+// WasNeverReached reports whether it is certain that no request has reached the machine so far.
+func (a *Agent) WasNeverReached() bool {
+	l, isLink := a.Target.(*linked)
+	return isLink && !l.reached.Load()
+}
+
 // NoteConnection tells the person that the connection is lost or restored.
 func (a *Agent) NoteConnection(text string) {
 	a.One.Notef("fleet: %s: %s", a.Target.Name(), text)

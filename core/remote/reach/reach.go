@@ -5,6 +5,7 @@ import (
 	"errors"
 	"net"
 	"sync"
+	"sync/atomic"
 
 	"fleet.example/fleet/core/cli/support/cmdflags"
 	"fleet.example/fleet/core/cli/support/factory"
@@ -190,6 +191,8 @@ type linked struct {
 	// opened in advance may be dead. A forward takes that risk.
 	dialed bool
 	warned bool
+	// reached is true once a request has reached the machine.
+	reached atomic.Bool
 	// failure is the error of TryLogin or passSudo. The next request returns it, instead of waiting for the host again.
 	failure error
 }
@@ -206,6 +209,9 @@ func (t *linked) do(ctx context.Context, h mux.Hello) (net.Conn, *mux.Answer, er
 		return nil, nil, failure
 	}
 	conn, a, err := t.request(ctx, h)
+	if err == nil {
+		t.reached.Store(true)
+	}
 	if t.note != nil && ctx.Err() == nil {
 		t.note(err)
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"net"
 	"strings"
+	"time"
 
 	"fleet.example/fleet/core/cli/support/factory"
 	"fleet.example/fleet/core/fault"
@@ -64,8 +65,9 @@ func (t *linked) passSudo(ctx context.Context) {
 func (t *linked) request(ctx context.Context, h mux.Hello) (conn net.Conn, a *mux.Answer, err error) {
 	try := func(password *wire.SudoPassword) (err error) {
 		h.Password = password
-		conn, a, err = t.host.Do(ctx, h, func() *sshconfig.Chain { return t.route })
-		return err
+		attempt, finish := t.limitLogin(ctx)
+		conn, a, err = t.host.Do(attempt, h, func() *sshconfig.Chain { return t.route })
+		return finish(err)
 	}
 	err = try(nil)
 	if h.Sudo && fault.CodeOf(err) == wire.CodeAuthFailed {
@@ -85,4 +87,33 @@ func (t *linked) request(ctx context.Context, h mux.Hello) (conn net.Conn, a *mu
 	all := func() []sudo.Host { return SelectedSudoHosts(ctx, t.call) }
 	err = t.call.Factory.Sudo.Answer(ctx, sudo.Request{Host: host, All: all, Try: try})
 	return conn, a, err
+}
+
+type loginLimitKey struct{}
+
+type loginLimit struct {
+	within time.Duration
+	err    error
+}
+
+// WithLoginLimit returns a context in which a login through sudo fails with err after that time. Other links connect at their first
+// request, which the caller can limit itself. Time at the password prompt does not count.
+func WithLoginLimit(ctx context.Context, within time.Duration, err error) context.Context {
+	return context.WithValue(ctx, loginLimitKey{}, loginLimit{within, err})
+}
+
+// limitLogin applies WithLoginLimit to one attempt of passSudo. The caller passes the attempt's error through finish.
+func (t *linked) limitLogin(ctx context.Context) (_ context.Context, finish func(error) error) {
+	limit, isLimited := ctx.Value(loginLimitKey{}).(loginLimit)
+	if !isLimited || !t.mayAsk {
+		return ctx, func(err error) error { return err }
+	}
+	ctx, cancel := context.WithCancel(ctx) // a stream that opens in time must outlive the limit
+	timer := time.AfterFunc(limit.within, cancel)
+	return ctx, func(err error) error {
+		if !timer.Stop() && err != nil {
+			return limit.err
+		}
+		return err
+	}
 }

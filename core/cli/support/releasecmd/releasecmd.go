@@ -22,6 +22,7 @@ import (
 
 // Following says how a command reports on a batch.
 type Following struct {
+	Quiet       bool // see fanout.Report.Silence
 	Many, Group bool // see follow.NewReport
 	Detach      bool
 }
@@ -38,8 +39,12 @@ func Follow(ctx context.Context, client *batchcmd.Client, book *release.Book, se
 		}
 		how.Detach = true
 	}
-	noteExpiry(c.Call, sent)
 	report := follow.NewReport(c, follow.MachinesOf(sent.Members), how.Many || len(sent.Members) > 1, how.Group)
+	if how.Quiet && !how.Detach {
+		report.Silence()
+	} else {
+		noteExpiry(c.Call, sent)
+	}
 	return client.Follow(ctx, report, sent.Batch, sent.Members, how.Detach)
 }
 

@@ -71,7 +71,7 @@ func (s *watching) noteEarlier(m batch.Member) {
 // explainDelay says why fleet keeps waiting, or why a version is held back, once for each reason.
 func (s *watching) explainDelay(m batch.Member) {
 	o := m.Order
-	if s.json {
+	if s.json || s.Report.IsSilenced() {
 		return
 	}
 	for _, reason := range append([]string{o.Code, o.Awaits}, o.WaitsFor...) {

@@ -1,0 +1,245 @@
+package fanout
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"fleet.example/fleet/core/cli/support/factory"
+	"fleet.example/fleet/core/client/planeclient"
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/nameset"
+	"fleet.example/fleet/core/text/printable"
+	"fleet.example/fleet/core/workstation/lookup"
+)
+
+// A mistyped exclusion spares nothing, but a correct one can match nothing too, as when no machine is in maintenance. The
+// invariant: a condition is rejected only if no machine in the whole fleet matches it, and a selected machine nearly does.
+
+// condition is one name, pattern, label value or fact value of a selection.
+type condition struct {
+	text   string             // as the user typed it
+	filter wire.MachineFilter // selects the machines that it names
+	// similar returns what a machine has instead, or "" if the machine has nothing similar.
+	similar func(m wire.Machine) string
+}
+
+func nameCondition(flag, word string) condition {
+	return condition{flag + command.Quote(word), wire.MachineFilter{Names: word}, func(m wire.Machine) string {
+		if nameset.NearlyMatches(word, m.Name) {
+			return m.Name
+		}
+		return ""
+	}}
+}
+
+func valueCondition(kind string, term wire.SelectorTerm, filter wire.MachineFilter, valuesOf func(wire.Machine) map[string]string) condition {
+	return condition{"the " + kind + " " + term.Key + "=" + term.Value, filter, func(m wire.Machine) string {
+		if own, has := valuesOf(m)[term.Key]; has && nameset.NearValue(term.Value, own) {
+			return term.Key + "=" + own
+		}
+		return ""
+	}}
+}
+
+// valueConditions returns the label and fact values that a filter excludes, or else those that it requires.
+func valueConditions(f wire.MachineFilter, excluded bool) (conditions []condition) {
+	plain, sets, _ := wire.SplitSelector(f.Selector) // Filter has checked all three
+	labels, _ := wire.ParseSelector(plain)
+	facts, _ := wire.ParseFactConditions(f.Facts)
+	for _, set := range sets {
+		for _, value := range set.Values {
+			labels = append(labels, wire.SelectorTerm{Key: set.Key, Value: value, Not: set.Not})
+		}
+	}
+	isOther := func(term wire.SelectorTerm) bool { return term.Not != excluded || term.Value == "" }
+	for _, term := range slices.DeleteFunc(labels, isOther) {
+		filter := wire.MachineFilter{Selector: term.Key + "=" + term.Value}
+		conditions = append(conditions, valueCondition("label", term, filter, func(m wire.Machine) map[string]string { return m.Labels }))
+	}
+	for _, term := range slices.DeleteFunc(facts, isOther) {
+		filter := wire.MachineFilter{Facts: term.Key + "=" + term.Value}
+		conditions = append(conditions, valueCondition("fact", term, filter, func(m wire.Machine) map[string]string { return m.Facts }))
+	}
+	return conditions
+}
+
+var errFound = errors.New("a machine was found")
+
+// matchesAny reports whether a machine of the whole fleet matches the condition.
+func (c condition) matchesAny(ctx context.Context, client *planeclient.Client) (bool, error) {
+	_, err := client.EachMachine(ctx, c.filter, func(wire.Machine, int) error { return errFound })
+	if errors.Is(err, errFound) {
+		return true, nil
+	}
+	return false, err
+}
+
+// nearMiss is a condition that matches no machine, and what a machine has instead.
+type nearMiss struct{ condition, instead string }
+
+func (n *nearMiss) suggestion() string { return "did you mean " + printable.Line(n.instead) + "?" }
+
+const spellingHint = "correct the spelling, or remove the condition"
+
+// findNearMiss describes the first condition that matches no machine at all, but nearly matches one in "among". It returns
+// nil if there is none.
+func findNearMiss(ctx context.Context, client *planeclient.Client, conditions []condition, among wire.MachineFilter) (miss *nearMiss, _ error) {
+	var unmatched []condition
+	for _, c := range conditions {
+		matches, err := c.matchesAny(ctx, client)
+		if err != nil {
+			return nil, err
+		}
+		if !matches {
+			unmatched = append(unmatched, c)
+		}
+	}
+	if len(unmatched) == 0 {
+		return nil, nil
+	}
+	_, err := client.EachMachine(ctx, among, func(m wire.Machine, _ int) error {
+		for _, c := range unmatched {
+			if instead := c.similar(m); instead != "" {
+				miss = &nearMiss{c.text, instead}
+				return errFound
+			}
+		}
+		return nil
+	})
+	if miss != nil {
+		return miss, nil
+	}
+	return nil, err
+}
+
+// checkConditions reports a result of findNearMiss.
+func checkConditions(ctx context.Context, c *command.Call, client *planeclient.Client, conditions []condition, among wire.MachineFilter) error {
+	miss, err := findNearMiss(ctx, client, conditions, among)
+	if err != nil && c.Strict {
+		return fmt.Errorf("cannot check the selector's spelling: %w", err)
+	}
+	return reportNearMiss(c, miss)
+}
+
+// reportNearMiss returns a near miss, which can be nil, in strict mode. Otherwise it only warns.
+func reportNearMiss(c *command.Call, miss *nearMiss) error {
+	if miss == nil {
+		return nil
+	}
+	message := miss.condition + " matches no machine; " + miss.suggestion()
+	if c.Strict {
+		return fault.New(fault.NotFound, wire.CodeNotFound, "%s", message).WithHint(spellingHint)
+	}
+	c.Notef("warning: %s", message)
+	return nil
+}
+
+// maxCheckedNames limits the requests for a range such as web-[1-500].
+const maxCheckedNames = 8
+
+// checkValues reports a near miss among the values that a filter excludes. It also keeps --ignore-missing from accepting a
+// selection that is empty because of a near miss.
+func checkValues(ctx context.Context, c *command.Call, client *planeclient.Client, f wire.MachineFilter, found int, ignoresMissing bool) error {
+	switch {
+	case found > 0:
+		return checkConditions(ctx, c, client, valueConditions(f, true), f)
+	case ignoresMissing:
+		return checkConditions(ctx, c, client, valueConditions(f, false), wire.MachineFilter{})
+	}
+	return nil
+}
+
+// checkExceptedNames reports a near miss among the names and patterns of --except.
+func checkExceptedNames(ctx context.Context, c *command.Call, client *planeclient.Client, f wire.MachineFilter) error {
+	var conditions []condition
+	words := strings.Fields(f.Except)
+	for _, word := range words {
+		if nameset.IsPattern(word) || len(words) <= maxCheckedNames {
+			conditions = append(conditions, nameCondition("--except ", word))
+		}
+	}
+	return checkConditions(ctx, c, client, conditions, f)
+}
+
+// checkSpelling is CheckSelector, except for the patterns of --except, which checkExcepted covers for named machines too.
+func (s *Selection) checkSpelling(ctx context.Context, c *command.Call, client *planeclient.Client, f wire.MachineFilter, found int) error {
+	if found == 0 && s.IgnoreMissing && s.Spec.Destructive { // an earlier run may have removed the last machine with a label
+		lenient := *c
+		lenient.Strict = false
+		return checkKeys(ctx, &lenient, client, f, found, false)
+	}
+	err := checkKeys(ctx, c, client, f, found, s.acceptsUnknown())
+	if fault.CodeOf(err) == codeUnknownKey && s.Spec.Destructive && found > 0 { // --ignore-missing would not help
+		return fault.Of(err).WithHint(spellingHint)
+	}
+	if err != nil {
+		return err
+	}
+	return checkValues(ctx, c, client, f, found, s.acceptsUnknown())
+}
+
+// acceptsUnknown reports whether --ignore-missing covers conditions that match nothing. It does not in a destructive command, where
+// an unknown label could widen the selection.
+func (s *Selection) acceptsUnknown() bool { return s.IgnoreMissing && !s.Spec.Destructive }
+
+// checkPatterns returns an error for a MACHINE pattern that matches nothing in the list.
+func (s *Selection) checkPatterns(ctx context.Context, client *planeclient.Client, list []wire.MachinePlace) error {
+	if s.bySelector() || (s.IgnoreMissing && s.Spec.Destructive) {
+		return nil
+	}
+	for _, pattern := range s.words.Patterns {
+		if slices.ContainsFunc(list, func(m wire.MachinePlace) bool { return nameset.Match(pattern, m.Name) }) {
+			continue
+		}
+		miss, err := findNearMiss(ctx, client, []condition{nameCondition("", pattern)}, wire.MachineFilter{})
+		noMatch := fault.New(fault.NotFound, wire.CodeNotFound, "no machine matches %q", pattern)
+		switch {
+		case err != nil:
+			return err
+		case miss != nil:
+			return noMatch.WithHint("%s\nfleet ls lists the machines", miss.suggestion())
+		case !s.IgnoreMissing:
+			return noMatch.WithHint(noMatchHint)
+		}
+	}
+	return nil
+}
+
+// checkExcepted reports a pattern of --except that has excluded none of the machines. It asks the plane only about a near
+// miss, and assumes a typo if the plane does not respond.
+func (s *Selection) checkExcepted(ctx context.Context, c *factory.Call, pattern string, machines []lookup.Machine) error {
+	excepted := nameCondition("--except ", pattern)
+	i := slices.IndexFunc(machines, func(m lookup.Machine) bool { return nameset.NearlyMatches(pattern, m.Name) })
+	isTypo := i >= 0
+	if isTypo {
+		if _, client, err := c.Factory.Connect(); err == nil {
+			matchesOthers, _ := excepted.matchesAny(ctx, client)
+			isTypo = !matchesOthers
+		}
+	}
+	if isTypo {
+		return reportNearMiss(c.Call, &nearMiss{excepted.text, machines[i].Name})
+	}
+	if !s.acceptsUnknown() {
+		c.Notef("warning: %s matches no machine", excepted.text)
+	}
+	return nil
+}
+
+const noMatchHint = "fleet ls lists the machines\nif no machine has to match, add --ignore-missing"
+
+// ErrNoMatch returns the error of a command that needs at least one machine.
+func (s *Selection) ErrNoMatch(ctx context.Context, c *factory.Call) error {
+	noMatch := fault.New(fault.NotFound, wire.CodeNotFound, "the selector matches no machine")
+	if _, client, err := c.Factory.Connect(); err == nil {
+		if miss, _ := findNearMiss(ctx, client, valueConditions(s.filter, false), wire.MachineFilter{}); miss != nil { // it only improves the hint
+			return noMatch.WithHint("%s\nfleet ls lists the machines", miss.suggestion())
+		}
+	}
+	return noMatch.WithHint(noMatchHint)
+}

@@ -1,0 +1,89 @@
+package nameset
+
+import (
+	"slices"
+	"strings"
+	"unicode"
+)
+
+// A near miss is a word that was almost certainly meant for another one. Commands refuse to run because of it, so the rules are
+// narrow. In particular, a different number is never a near miss: db2 is not a typo for db1.
+
+// NearlyMatches reports whether a name or a pattern would match a name if case and punctuation did not count.
+func NearlyMatches(pattern, name string) bool {
+	if !IsPattern(pattern) {
+		return lettersOf(pattern) == lettersOf(name) && sameNumbers(pattern, name)
+	}
+	have := numbersOf(name)
+	for number := range strings.FieldsFuncSeq(pattern, func(r rune) bool { return !strings.ContainsRune("0123456789*?", r) }) {
+		isWhole := !IsPattern(number) // an adjacent wildcard can continue the number
+		if isWhole && !slices.Contains(have, strings.TrimLeft(number, "0")) {
+			return false
+		}
+	}
+	isSignificant := func(r rune) bool { return unicode.IsLetter(r) || unicode.IsDigit(r) || r == '*' || r == '?' }
+	return Match(keepOnly(pattern, isSignificant), keepOnly(name, isSignificant))
+}
+
+// NearValue reports whether two label values differ only in case and punctuation, or one abbreviates the other, as prod and prd
+// abbreviate production.
+func NearValue(a, b string) bool {
+	short, long := lettersOf(a), lettersOf(b)
+	if len(short) > len(long) {
+		short, long = long, short
+	}
+	switch {
+	case !sameNumbers(a, b):
+		return false
+	case len(short) < 2:
+		return short == long
+	case strings.HasPrefix(long, short):
+		return true
+	}
+	consonants := long[:1] + keepOnly(long[1:], func(r rune) bool { return !strings.ContainsRune("aeiou", r) })
+	return len(short) >= 3 && strings.HasPrefix(consonants, short)
+}
+
+// NearKey reports whether two label keys differ only in case and punctuation, or in one letter of a long word.
+func NearKey(a, b string) bool {
+	const longWord = 6
+	if !sameNumbers(a, b) {
+		return false
+	}
+	if lettersOf(a) == lettersOf(b) {
+		return true
+	}
+	cutA, cutB := strings.LastIndex(a, ".")+1, strings.LastIndex(b, ".")+1 // group.db is not a long word
+	wordA, wordB := lettersOf(a[cutA:]), lettersOf(b[cutB:])
+	return a[:cutA] == b[:cutB] && max(len(wordA), len(wordB)) >= longWord && isOneTypo(wordA, wordB)
+}
+
+// isOneTypo reports whether at most one letter is added, missing, wrong, or swapped with its neighbor.
+func isOneTypo(a, b string) bool {
+	for a != "" && b != "" && a[0] == b[0] {
+		a, b = a[1:], b[1:]
+	}
+	for a != "" && b != "" && a[len(a)-1] == b[len(b)-1] {
+		a, b = a[:len(a)-1], b[:len(b)-1]
+	}
+	isSwap := len(a) == 2 && len(b) == 2 && a[0] == b[1] && a[1] == b[0]
+	return isSwap || max(len(a), len(b)) <= 1
+}
+
+func sameNumbers(a, b string) bool { return slices.Equal(numbersOf(a), numbersOf(b)) }
+
+// numbersOf returns the runs of digits in a word, without leading zeros.
+func numbersOf(word string) []string {
+	numbers := strings.FieldsFunc(word, func(r rune) bool { return !unicode.IsDigit(r) })
+	for i := range numbers {
+		numbers[i] = strings.TrimLeft(numbers[i], "0")
+	}
+	return numbers
+}
+
+func lettersOf(word string) string { return keepOnly(word, unicode.IsLetter) }
+
+// keepOnly converts a word to lower case, and removes the other characters.
+func keepOnly(word string, keeps func(rune) bool) string {
+	return strings.Join(strings.FieldsFunc(strings.ToLower(word), func(r rune) bool { return !keeps(r) }), "")
+}
