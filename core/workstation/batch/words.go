@@ -80,6 +80,7 @@ func selectorWords(f *wire.MachineFilter) []string {
 	w := words(strings.Fields(f.Match + " " + f.Names))
 	w.add("-l", f.Selector)
 	w.add("--fact", strings.Split(f.Facts, "\n")...)
+	w.add("--release", strings.Split(f.Releases, "\n")...)
 	w.add("--owner", f.Owner)
 	w.add("--presence", f.Presence)
 	w.add("--lifecycle", f.Lifecycle)

@@ -2,6 +2,8 @@ package batch
 
 import (
 	"reflect"
+	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -67,5 +69,31 @@ func setExample(t *testing.T, v reflect.Value) {
 		}
 	default:
 		t.Fatalf("no example for %s", v.Type())
+	}
+}
+
+// A field that selectorWords forgets is recorded as --all.
+func TestEveryFilterFieldIsRecorded(t *testing.T) {
+	for i := range reflect.TypeFor[wire.MachineFilter]().NumField() {
+		var filter wire.MachineFilter
+		name := reflect.TypeOf(filter).Field(i).Name
+		value := reflect.ValueOf(&filter).Elem().Field(i)
+		want := "marker"
+		switch value.Interface().(type) {
+		case string:
+			value.SetString(want)
+		case *bool:
+			value.Set(reflect.ValueOf(new(false)))
+			want = "=false"
+		default:
+			t.Fatalf("teach this test and selectorWords the type of MachineFilter.%s", name)
+		}
+		got := selectorWords(&filter)
+		if !strings.Contains(strings.Join(got, " "), want) {
+			t.Errorf("MachineFilter.%s should appear in the record, but the words are %q", name, got)
+		}
+		if selectsAll := name == "Except"; slices.Contains(got, "--all") != selectsAll {
+			t.Errorf("with only MachineFilter.%s, the words %q should contain --all: %v", name, got, selectsAll)
+		}
 	}
 }

@@ -1,0 +1,188 @@
+package release
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"fleet.example/fleet/core/protocol/releasestate"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/batch"
+	"fleet.example/fleet/core/workstation/batch/orderspec"
+	"fleet.example/fleet/core/workstation/release/history"
+	"fleet.example/fleet/core/workstation/release/history/historytest"
+	"fleet.example/fleet/core/workstation/release/planner"
+)
+
+// notes records what a command tells the user.
+type notes struct {
+	batch.Printer
+	strings.Builder
+}
+
+func (n *notes) Notef(format string, args ...any) { fmt.Fprintf(n, format+"\n", args...) }
+
+// check expects exactly one note that contains the text, or no note for "".
+func (n *notes) check(t *testing.T, name, want string) {
+	t.Helper()
+	if got := n.String(); strings.Count(got, "\n") != min(len(want), 1) || !strings.Contains(got, want) {
+		t.Errorf("%s: the notes are %q, want %q", name, got, want)
+	}
+}
+
+func bookOf(releases ...*history.Release) (*Book, *notes) {
+	printed := new(notes)
+	return &Book{client: &batch.Client{Finder: &batch.Finder{Progress: printed}}, releases: releases}, printed
+}
+
+func TestListRejectsUnknownReleaseOnlyIfNamed(t *testing.T) {
+	lost := historytest.Plain()
+	lost.Gaps = []history.Gap{{Number: 1}}
+	for name, c := range map[string]struct {
+		release  *history.Release
+		named    bool
+		listed   int
+		wantCode string
+	}{
+		"it exists":               {release: historytest.Plain("v1 good"), named: true, listed: 1},
+		"it was never published":  {release: historytest.Plain(), named: true, wantCode: wire.CodeNotFound},
+		"it was removed":          {release: historytest.Plain("v1 good", "- good"), named: true, wantCode: wire.CodeNotFound},
+		"all are listed":          {release: historytest.Plain("v1 good", "- good")},
+		"the depot lost it whole": {release: lost, named: true, listed: 1},
+	} {
+		b, _ := bookOf(c.release)
+		b.named = c.named
+		list, err := b.List()
+		if len(list) != c.listed || historytest.CodeOf(err) != c.wantCode {
+			t.Errorf("%s: List returns %d releases and %v, want %d and the code %q", name, len(list), err, c.listed, c.wantCode)
+		}
+		if err := b.checkNamed(); historytest.CodeOf(err) != c.wantCode {
+			t.Errorf("%s: a sync returns %v, want the code %q", name, err, c.wantCode)
+		}
+	}
+}
+
+func TestStepFailsUnlessOnlyEntriesAreWithheld(t *testing.T) {
+	missed := func(codes ...string) (step Step) {
+		for _, code := range codes {
+			step.Missed = append(step.Missed, planner.Miss{Error: wire.ErrorDetail{Code: code}})
+		}
+		return step
+	}
+	for name, c := range map[string]struct {
+		step Step
+		want bool
+	}{
+		"all machines got orders": {Step{Machines: []string{"a"}}, false},
+		"an entry is withheld":    {missed(orderspec.CodeWithheld), false},
+		"an entry is missing too": {missed(orderspec.CodeWithheld, orderspec.CodeNoEntry), true},
+		"the release has stopped": {Step{Error: &wire.ErrorDetail{}}, true},
+	} {
+		if got := c.step.HasFailed(); got != c.want {
+			t.Errorf("%s: HasFailed is %v, want %v", name, got, c.want)
+		}
+	}
+}
+
+func TestDryRunAssumesLabelsOnlyForItsMachines(t *testing.T) {
+	for name, c := range map[string]struct {
+		change *wire.LabelRequest
+		want   string
+	}{
+		"no change":       {nil, "map[role:kiosk site:north]"},
+		"a new value":     {&wire.LabelRequest{Set: map[string]string{"site": "south"}}, "map[role:kiosk site:south]"},
+		"a removal":       {&wire.LabelRequest{Remove: []string{"site"}}, "map[role:kiosk]"},
+		"set and removed": {&wire.LabelRequest{Set: map[string]string{"site": "south"}, Remove: []string{"site"}}, "map[role:kiosk site:south]"},
+	} {
+		r := historytest.WithRings("v1 good role=kiosk")
+		signed := r.MachineNamed("stable").Labels
+		b, _ := bookOf(r)
+		b.AssumeLabels(map[string]bool{"stable": true}, c.change)
+		if got := fmt.Sprint(r.MachineNamed("stable").Labels); got != c.want {
+			t.Errorf("%s: the assumed labels are %s, want %s", name, got, c.want)
+		}
+		if signed["site"] != "north" || r.MachineNamed("office").Labels["site"] != "north" {
+			t.Errorf("%s: the signed labels and the other machines should stay unchanged", name)
+		}
+	}
+}
+
+func TestFreezeOfUnknownReleaseWarns(t *testing.T) {
+	for value, want := range map[string]string{"all": "", "till": "", "til": "no release til;", "till.vpn": "no release vpn;"} {
+		b, printed := bookOf(historytest.Plain("v1 good"))
+		b.NoteUnknownFreeze(map[string]string{releasestate.FreezeLabel: value})
+		printed.check(t, value, want)
+	}
+}
+
+func TestSyncNamesMachinesThatItCannotHelp(t *testing.T) {
+	m := &history.Machine{ID: "m_1", Name: "a"}
+	concerned := planner.SyncPlan{Concerned: []planner.MachineState{{Machine: m}}}
+	for name, c := range map[string]struct {
+		needs planner.SyncPlan
+		moves map[string]planner.Move
+		want  string
+	}{
+		"an ordinary machine":     {needs: concerned},
+		"it moved, with an entry": {concerned, map[string]planner.Move{m.ID: {Left: "site=x", Entry: planner.NamedEntry{Name: "site=y"}}}, ""},
+		"it moved, without one":   {concerned, map[string]planner.Move{m.ID: {Left: "site=x"}}, "fleet release sync till --each DIR"},
+		"its agent is too old":    {needs: planner.SyncPlan{CannotLeave: []*history.Machine{m}}, want: "a still runs the health check"},
+		"no version is good":      {needs: planner.SyncPlan{NoGood: true}, want: "till has no good version"},
+	} {
+		b, printed := bookOf(historytest.Plain("v1 good"))
+		run := syncRun{Book: b, release: b.releases[0], needs: c.needs}
+		run.noteLeftAlone(c.moves)
+		printed.check(t, name, c.want)
+	}
+}
+
+// The book has no plane client, so a request would panic.
+func TestDryRunReportsCancellationsWithoutMakingThem(t *testing.T) {
+	b, _ := bookOf(historytest.Plain("v1 good"))
+	b.client.DryRun = true
+	a, other := &history.Machine{Name: "a"}, &history.Machine{Name: "b"}
+	run := syncRun{Book: b, release: b.releases[0]}
+	run.needs.Cancellations = []planner.Cancellation{{Machine: a}, {Machine: a}, {Machine: other}}
+	run.needs.Missed = []planner.Miss{{Machine: "c"}}
+	steps, err := run.apply(t.Context())
+	if err != nil || len(steps) != 2 || fmt.Sprint(steps[0].Cancelled) != "[a b]" || !steps[1].HasFailed() {
+		t.Errorf("want one step that names a and b once, and one that fails for c; got %+v, %v", steps, err)
+	}
+}
+
+func TestGetFillsOnlyEmptyDirectoryAndLeavesNoPart(t *testing.T) {
+	work := orderspec.Work{Argv: []wire.Exact{"../deploy"}, Script: []byte("true")}
+	checked := work
+	checked.Phases = &wire.OrderPhases{Verify: &wire.OrderScript{Name: "../check", Content: []byte("true")}}
+	for name, c := range map[string]struct {
+		work     orderspec.Work
+		existing string
+		fillErr  error
+		fails    bool
+		want     string
+	}{
+		"a command":          {work: orderspec.Work{Argv: work.Argv}, want: "command"},
+		"scripts":            {work: checked, want: "command script verify"},
+		"an occupied place":  {work: work, existing: "notes", fails: true, want: "notes"},
+		"an interrupted get": {work: work, fillErr: errors.New("interrupted"), fails: true},
+	} {
+		dir := t.TempDir()
+		if c.existing != "" {
+			if err := os.WriteFile(filepath.Join(dir, c.existing), nil, 0o600); err != nil {
+				t.Fatal(err)
+			}
+		}
+		err := fillDirectory(dir, func(scratch string) error { return errors.Join(writeScripts(c.work, scratch), c.fillErr) })
+		entries, _ := os.ReadDir(dir)
+		var names []string
+		for _, entry := range entries {
+			names = append(names, entry.Name())
+		}
+		if got := strings.Join(names, " "); got != c.want || (err != nil) != c.fails {
+			t.Errorf("%s: the directory contains %q after the error %v; want %q, and an error: %v", name, got, err, c.want, c.fails)
+		}
+	}
+}
