@@ -3,6 +3,7 @@ package agent
 import (
 	"context"
 	"crypto/tls"
+	"path/filepath"
 	"runtime"
 
 	"github.com/hashicorp/go-hclog"
@@ -14,14 +15,16 @@ import (
 	"fleet.example/fleet/agentd/hostshutdown"
 	"fleet.example/fleet/agentd/plane"
 	"fleet.example/fleet/agentd/release"
+	"fleet.example/fleet/core/client/receipt"
 	"fleet.example/fleet/core/protocol/wire"
 )
 
 // checks is a running check loop.
 type checks struct {
-	loop   *check.Loop
-	cancel context.CancelFunc
-	done   chan struct{}
+	loop     *check.Loop
+	receipts *receipt.Keeper
+	cancel   context.CancelFunc
+	done     chan struct{}
 }
 
 // startChecks starts the check loop, unless the agent is stopped.
@@ -30,17 +33,28 @@ func (a *Agent) startChecks() *checks {
 		return nil
 	}
 	ctx, cancel := context.WithCancel(context.Background())
-	c := &checks{cancel: cancel, done: make(chan struct{}), loop: &check.Loop{
+	receipts := receipt.Open(filepath.Join(a.Dirs.Data, "receipt"))
+	asWitness := func(client *plane.Client, err error) (*plane.Client, error) {
+		if err == nil {
+			client.Receipts = receipts
+		}
+		return client, err
+	}
+	worked := func() {
+		receipts.SaveIfDue()
+		a.keepChangedFiles()
+	}
+	c := &checks{receipts: receipts, cancel: cancel, done: make(chan struct{}), loop: &check.Loop{
 		Store: a.store, Body: a.body, Log: a.Log, Changed: func() { a.probes.Recheck() },
 		Skewed: a.probes.Soon, Clock: clock.New(clock.Machine()), Accepted: a.checkAccepted,
-		Worked: a.keepChangedFiles, DiskForgets: a.diskForgets,
+		Worked: worked, DiskForgets: a.diskForgets,
 		Dial: func(p credential.Plane, gate *wire.CredentialGate) (check.Plane, error) {
-			return plane.New(p, gate, a.proxy.Load().Setting)
+			return asWitness(plane.New(p, gate, a.proxy.Load().Setting))
 		},
 	}}
 	c.loop.MutualTLS = &check.MutualTLS{Certs: a.certs,
 		Dial: func(p credential.Plane, gate *wire.CredentialGate, url string, source func() *tls.Certificate) (check.MutualPlane, error) {
-			return plane.NewMutual(p, gate, a.proxy.Load().Setting, url, source)
+			return asWitness(plane.NewMutual(p, gate, a.proxy.Load().Setting, url, source))
 		}}
 	c.loop.Init()
 	a.loop.Store(c.loop)
@@ -68,6 +82,7 @@ func (c *checks) stop(log hclog.Logger, reason string) {
 	if err := c.loop.Last(reason); err != nil {
 		log.Warn("cannot report the stop to the plane", "error", err)
 	}
+	c.receipts.Save()
 }
 
 // body returns the content of a check. It reads only memory, never the disk (R17).

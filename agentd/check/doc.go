@@ -81,6 +81,7 @@
 //     confirmed (R27).
 //   - `revoked` (refusal): the machine stops checking in. It takes two such answers, one minute apart. The machine asks
 //     again once a day for 30 days (R22).
+//   - `Fleet-Receipt` (any): nothing. The machine stores these 64 characters, at most every five minutes, and sends them back.
 //   - all other codes (refusal): the next credential to present. The machine keeps all credentials, and tries again
 //     after an interval.
 //   - `code`, `url`, `poll_s`, `expires_s` (enroll): what `agentd enroll` shows, and how often it polls. The page is

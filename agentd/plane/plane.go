@@ -31,6 +31,7 @@ import (
 	"fleet.example/fleet/core/client/dialer"
 	"fleet.example/fleet/core/client/planecert"
 	"fleet.example/fleet/core/client/proxy"
+	"fleet.example/fleet/core/client/receipt"
 	"fleet.example/fleet/core/client/retryafter"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/protocol/wire/macprivacy"
@@ -54,6 +55,10 @@ type Client struct {
 	http   *http.Client
 	mutual bool // the client presents a certificate instead of a bearer token
 	short  shortForm
+
+	// Receipts, if set before the first request, makes the machine a witness of rollbacks. Every request presents the
+	// receipt, except a short check on an open connection (R45).
+	Receipts *receipt.Keeper
 }
 
 // New returns a client that presents bearer tokens and trusts only p's roots.
@@ -140,7 +145,10 @@ func dial(ctx context.Context, network, addr string) (net.Conn, error) {
 }
 
 // Close closes idle connections.
-func (c *Client) Close() { c.http.CloseIdleConnections() }
+func (c *Client) Close() {
+	c.short.isOpen.Store(false)
+	c.http.CloseIdleConnections()
+}
 
 // Refusal is an answer that reports an error or cannot be used.
 type Refusal struct {
@@ -269,6 +277,7 @@ func (c *Client) Reach(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	c.Receipts.Present(req.Header)
 	resp, err := c.http.Do(req)
 	if err != nil {
 		return c.explain(err)
@@ -292,6 +301,7 @@ func (c *Client) do(ctx context.Context, method, path string, cred credential.Cr
 	}
 	req.Header.Set("Content-Type", "application/json")
 	req.Header.Set("User-Agent", "fleet-agent")
+	c.Receipts.Present(req.Header)
 	if mark != "" {
 		req.Header.Set(wire.HeaderCheck, mark)
 	}
@@ -354,6 +364,8 @@ func (c *Client) exchange(client *http.Client, req *http.Request, limit int) (re
 		c.Close()
 		return response{}, &Refusal{Status: resp.StatusCode, Message: "the response is too long"}
 	}
+	c.short.isOpen.Store(!resp.Close)
+	c.Receipts.Take(resp.Header)
 	return response{resp.StatusCode, resp.Header, b}, nil
 }
 

@@ -4,7 +4,9 @@ import (
 	"context"
 	"errors"
 	"net/http"
+	"net/http/httptrace"
 	"sync"
+	"sync/atomic"
 
 	"fleet.example/fleet/agentd/credential"
 	"fleet.example/fleet/core/protocol/wire"
@@ -20,6 +22,8 @@ var errSendFull = errors.New("the plane requested a full check-in")
 // shortForm decides which checks are sent as a wire.ShortCheck (R45). A wrong decision costs one request, because
 // the plane compares the digest itself.
 type shortForm struct {
+	isOpen atomic.Bool // the last response left its connection open
+
 	mu      sync.Mutex
 	offered bool             // the last check was accepted, by a plane that knows the short form
 	body    wire.ShortDigest // of that check
@@ -75,14 +79,23 @@ func (c *Client) sendCheck(ctx context.Context, cred credential.Credential, mark
 }
 
 func (c *Client) sendShort(ctx context.Context, cred credential.Credential, check wire.ShortCheck) (answer wire.CheckAnswer, err error) {
-	req, err := c.request(ctx, http.MethodPost, wire.PathCheck, cred, check.Bytes())
+	var reconnected atomic.Bool
+	trace := &httptrace.ClientTrace{GotConn: func(conn httptrace.GotConnInfo) { reconnected.Store(!conn.Reused) }}
+	req, err := c.request(httptrace.WithClientTrace(ctx, trace), http.MethodPost, wire.PathCheck, cred, check.Bytes())
 	if err != nil {
 		return answer, err
 	}
 	req.Header.Set("User-Agent", "") // net/http then sends none
+	expectsOpen := c.short.isOpen.Load()
+	if !expectsOpen {
+		c.Receipts.Present(req.Header)
+	}
 	got, err := c.exchange(c.http, req, wire.MaxAnswer)
 	if err != nil {
 		return answer, err
+	}
+	if expectsOpen && reconnected.Load() && c.Receipts != nil {
+		c.Reach(ctx) // presents the receipt, because the plane may have restarted from a snapshot; the check counts either way
 	}
 	switch got.status {
 	case http.StatusResetContent:

@@ -33,7 +33,7 @@ func everythingWrong(caller advice.Caller, host string) *advice.Facts {
 		Usage:      &depot.Usage{Space: depot.Space{UsedBytes: 9, LimitBytes: 10}}, Outdated: staleimages.Names{Images: names, Admissions: names},
 		Rotations: map[string]wire.MaterialRotation{wire.MaterialTrust: {Stragglers: []wire.RotationStraggler{{Machine: troubledID}}}},
 	}
-	f.Overview = wire.Overview{CannotWrite: true, CannotNotify: true, LowDisk: &wire.LowDisk{},
+	f.Overview = wire.Overview{Rollback: &wire.Rollback{}, CannotWrite: true, CannotNotify: true, LowDisk: &wire.LowDisk{},
 		GateReverted: true, UndoneRotations: []string{wire.MaterialGate, wire.MaterialURL, wire.MaterialTrust},
 		Backup: &wire.BackupState{Overdue: true}, GateRefused: &wire.GateRefused{}, Stragglers: map[string]int{wire.MaterialTrust: 1},
 		PausedBatches: []wire.Batch{{ID: "patch", Submitter: "dana"}}, FailedOrders: 1,

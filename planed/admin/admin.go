@@ -23,6 +23,7 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/system/socket"
+	"fleet.example/fleet/planed/restore"
 )
 
 // Status is the output of `planed status` (schema fleet.plane-status/v1).
@@ -49,8 +50,9 @@ type Status struct {
 	StoreUnread  bool           `json:"store_unread,omitempty"` // the database is unavailable, so the counts and the audit head are unknown
 	StoreFlushed *wire.Time     `json:"store_flushed_at"`
 	AuditHead    wire.AuditHead `json:"audit_head"`
-	AuditEntries int64          `json:"audit_entries"` // number of audit entries in the store
-	AuditBytes   int64          `json:"audit_bytes"`   // size of the audit entries in bytes
+	RolledBack   bool           `json:"rolled_back,omitempty"` // see wire.Rollback
+	AuditEntries int64          `json:"audit_entries"`         // number of audit entries in the store
+	AuditBytes   int64          `json:"audit_bytes"`           // size of the audit entries in bytes
 	Notify       string         `json:"notify_error,omitempty"`
 	AuditSink    string         `json:"audit_sink_error,omitempty"`
 	Expiring     []wire.Expiry  `json:"expiring,omitempty"`
@@ -146,6 +148,8 @@ type Maintenance interface {
 	// owners and removes the keys, sessions and tokens of the invited owner. Only the holder of the
 	// invitation can then log in as an owner.
 	RecoverOwner(ctx context.Context, owner string, alone bool) (Recovered, error)
+	// RecoverRollback resolves a rollback of the store.
+	RecoverRollback(ctx context.Context, r restore.Recovery) (*restore.Report, error)
 	// BehindOnRoots returns the machines that have not confirmed the latest change of the trust roots.
 	BehindOnRoots(ctx context.Context) (Machines, error)
 }
@@ -216,6 +220,7 @@ func Handler(s Service) http.Handler {
 		v, err := s.RecoverOwner(r.Context(), r.URL.Query().Get("owner"), r.URL.Query().Get("alone") == "true")
 		answer(w, v, err)
 	})
+	mux.HandleFunc("POST /recover-rollback", recoverRollback(s))
 	return mux
 }
 
@@ -318,8 +323,8 @@ func checkServer(conn *net.UnixConn, dir string) error {
 	return socket.CheckServer(conn, uids...)
 }
 
-func (c *Client) do(ctx context.Context, method, path string) (*http.Response, error) {
-	req, err := http.NewRequestWithContext(ctx, method, "http://plane"+path, nil)
+func (c *Client) do(ctx context.Context, method, path string, body io.Reader) (*http.Response, error) {
+	req, err := http.NewRequestWithContext(ctx, method, "http://plane"+path, body)
 	if err != nil {
 		return nil, err
 	}
@@ -340,7 +345,7 @@ func (c *Client) do(ctx context.Context, method, path string) (*http.Response, e
 }
 
 func get[T any](ctx context.Context, c *Client, method, path string) (v T, err error) {
-	resp, err := c.do(ctx, method, path)
+	resp, err := c.do(ctx, method, path, nil)
 	if err != nil {
 		return v, err
 	}
@@ -390,7 +395,7 @@ func (c *Client) Backup(ctx context.Context, w io.Writer) error { return c.copy(
 func (c *Client) ExportAudit(ctx context.Context, w io.Writer) error { return c.copy(ctx, "/audit", w) }
 
 func (c *Client) copy(ctx context.Context, path string, w io.Writer) error {
-	resp, err := c.do(ctx, "GET", path)
+	resp, err := c.do(ctx, "GET", path, nil)
 	if err != nil {
 		return err
 	}

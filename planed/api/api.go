@@ -27,6 +27,7 @@ import (
 	"fleet.example/fleet/planed/machine"
 	"fleet.example/fleet/planed/machinecred"
 	"fleet.example/fleet/planed/replica"
+	"fleet.example/fleet/planed/rollback"
 	"fleet.example/fleet/planed/rotation"
 	"fleet.example/fleet/planed/signedconfig"
 	"fleet.example/fleet/planed/store"
@@ -75,6 +76,8 @@ type Config struct {
 	Member *replica.Member
 	// Restored keeps people out of a restored plane. It can be nil.
 	Restored *restoremark.Mark
+	// Rollback issues and judges receipts. It can be nil.
+	Rollback *rollback.Watch
 	// AddHostFacts sets what only the process knows: Backup without its Overdue, LowDisk and CannotNotify. It can be nil.
 	AddHostFacts func(*wire.Overview)
 }
@@ -163,6 +166,8 @@ type call struct {
 	old      bool          // the request was sent to a plane URL that is being retired
 	machine  bool          // the request was assigned to machineClass
 
+	receipts *rollback.Watch // set if the caller's receipt was judged, so that it may get a new one
+
 	made []byte // buffer for the answer to a check
 }
 
@@ -198,6 +203,7 @@ func (a *API) serve(rt *Route) http.Handler {
 		c := a.calls.Get().(*call)
 		defer a.release(c)
 		c.w, c.r = w, r
+		a.judgeReceipt(rt, c)
 		// Check the gate token and the host name before reading the body.
 		err := a.upToDate(rt, c)
 		passed := true
@@ -396,7 +402,10 @@ func writeJSON(w http.ResponseWriter, status int, v any) error {
 
 var noStore = []string{"no-store"}
 
-func (c *call) answer(v any) error { return writeJSON(c.w, http.StatusOK, v) }
+func (c *call) answer(v any) error {
+	c.giveReceipt()
+	return writeJSON(c.w, http.StatusOK, v)
+}
 
 // answerOr sends v, or returns err if it is not nil.
 func (c *call) answerOr(v any, err error) error {

@@ -92,6 +92,7 @@ func (a *API) check(c *call) error {
 		return a.verdict(c, did.Standing, id)
 	}
 	a.metrics.skewed(check.Mark.Clock, now)
+	c.giveReceipt()
 
 	did.Orders = did.Orders && a.announcesOrder(c.ctx(), id, now)
 	stamp := a.stampOf(now)

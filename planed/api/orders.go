@@ -315,6 +315,9 @@ func (a *API) claimOrder(c *call) error {
 	if len(req.Stopped) > wire.MaxStops {
 		return bad(`"stopped" can have at most %d elements`, wire.MaxStops)
 	}
+	if err := a.verifyStore(c.ctx()); err != nil {
+		return err
+	}
 	from := a.machineRequest(c)
 	did, err := a.Store.ClaimOrder(c.ctx(), from, order.ClaimOf(&req))
 	if err != nil {

@@ -36,7 +36,7 @@ func (a *API) gather(ctx context.Context, by machine.By, parts ...func(context.C
 	if b := doc.Backup; b != nil {
 		b.Overdue = b.At == nil || b.BeforeRotation || a.Now().Sub(b.At.Time).Abs() > wire.BackupOverdueAfter
 	}
-	for _, add := range append(parts, a.addExpiringKeys) {
+	for _, add := range append(parts, a.addExpiringKeys, a.addRollback) {
 		if err := add(ctx, by, &doc); err != nil {
 			return doc, err
 		}

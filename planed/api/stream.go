@@ -48,6 +48,7 @@ func (a *API) streamList(c *call, head any, fill func(*list) error) error {
 	if err != nil {
 		return err
 	}
+	c.giveReceipt()
 	h := c.w.Header()
 	h["Content-Type"] = jsonType
 	h["Cache-Control"] = noStore

@@ -1,11 +1,13 @@
 package audit
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -63,13 +65,55 @@ type source struct {
 	mu      sync.Mutex
 	entries []wire.AuditEntry
 	changed chan struct{}
+	file    string // the sink's file, if the test expects it to be set aside
 }
 
-func (s *source) After(_ context.Context, seq uint64) ([]wire.AuditEntry, <-chan struct{}, error) {
+func (s *source) After(_ context.Context, seq uint64) (wire.Audit, <-chan struct{}, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	end := min(len(s.entries), int(seq)+2)
-	return s.entries[min(int(seq), end):end], s.changed, nil
+	log := wire.Audit{Head: Genesis, Entries: s.entries[min(int(seq), end):end]}
+	if len(s.entries) > 0 {
+		log.Head = Head(s.entries[len(s.entries)-1])
+	}
+	return log, s.changed, nil
+}
+
+func (s *source) SetAside(context.Context, wire.AuditEntry) error {
+	if s.file == "" {
+		return errors.New("the log has not gone back in time")
+	}
+	return os.Rename(s.file, s.file+".aside")
+}
+
+func TestSinkStartsOverAfterRollback(t *testing.T) {
+	for name, entries := range map[string]int{"shorter": 3, "as long": 5, "longer": 7} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				before := chain(5)
+				after := slices.Clone(before[:2])
+				for len(after) < entries {
+					after = append(after, Link(Head(after[len(after)-1]), Event{At: time.Now(), Action: "other"}))
+				}
+				src := &source{entries: before, changed: make(chan struct{}), file: filepath.Join(t.TempDir(), "audit.log")}
+				sink, err := OpenSink(src.file, Genesis)
+				if err != nil {
+					t.Fatal(err)
+				}
+				go sink.Run(t.Context(), src)
+				synctest.Wait()
+				src.grow(after)
+				synctest.Wait()
+				for path, want := range map[string][]wire.AuditEntry{src.file + ".aside": before, src.file: after} {
+					text, _ := os.ReadFile(path)
+					got, err := ReadCopy(bytes.NewReader(text), func(wire.AuditEntry) bool { return true })
+					if err != nil || got.First != 1 || got.Last != Head(want[len(want)-1]) {
+						t.Errorf("%s has the entries %+v (%v), want a whole log of %d", path, got, err, len(want))
+					}
+				}
+			})
+		})
+	}
 }
 
 func (s *source) grow(all []wire.AuditEntry) {

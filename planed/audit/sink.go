@@ -19,9 +19,11 @@ import (
 
 // Source provides the entries for a sink.
 type Source interface {
-	// After returns up to a few hundred entries that follow the entry with the number seq. It also
-	// returns a channel that is closed when the log grows.
-	After(ctx context.Context, seq uint64) ([]wire.AuditEntry, <-chan struct{}, error)
+	// After returns the log's head, and up to a few hundred entries that follow the entry with the number seq. It also
+	// returns a channel that is closed when the log changes.
+	After(ctx context.Context, seq uint64) (wire.Audit, <-chan struct{}, error)
+	// SetAside renames the sink's file, whose last entry the log no longer contains.
+	SetAside(ctx context.Context, last wire.AuditEntry) error
 }
 
 // Sink copies the audit log to a file or to syslog, as one line of JSON per entry.
@@ -29,11 +31,12 @@ type Source interface {
 // it catches up later. After a restart, copying to a file resumes after the file's last entry. Syslog and
 // standard output cannot be read back, so they receive only new entries.
 type Sink struct {
-	last  wire.AuditHead // the last entry in the file
-	from  uint64
-	path  string // empty unless the sink is a file
+	last  wire.AuditEntry // the last entry that was copied; only its Seq is certain to be set
+	path  string          // empty unless the sink is a file
 	write func(line []byte) error
 	close func() error
+
+	moved bool // the file may have been renamed, and is not open again yet
 
 	copied atomic.Uint64
 	reopen chan struct{} // nil unless the sink is a file
@@ -50,14 +53,14 @@ func OpenSink(target string, head wire.AuditHead) (*Sink, error) {
 			_, err := os.Stdout.Write(line)
 			return err
 		}
-		return &Sink{from: head.Seq, write: write, close: func() error { return nil }}, nil
+		return &Sink{last: wire.AuditEntry{Seq: head.Seq}, write: write, close: func() error { return nil }}, nil
 	}
 	if target == "syslog" {
 		w, err := syslog.New(syslog.LOG_NOTICE|syslog.LOG_AUTHPRIV, "planed")
 		if err != nil {
 			return nil, fmt.Errorf("cannot open the audit sink: %w", err)
 		}
-		return &Sink{from: head.Seq, write: func(b []byte) error { _, err := w.Write(b); return err }, close: w.Close}, nil
+		return &Sink{last: wire.AuditEntry{Seq: head.Seq}, write: func(b []byte) error { _, err := w.Write(b); return err }, close: w.Close}, nil
 	}
 	return openFile(target)
 }
@@ -75,7 +78,7 @@ func openFile(target string) (*Sink, error) {
 		f.Close()
 		return nil, fmt.Errorf("cannot read the audit sink %s: %w", target, err)
 	}
-	return &Sink{last: last, from: last.Seq, path: target, reopen: make(chan struct{}, 1), close: f.Close, write: func(b []byte) error {
+	return &Sink{last: last, path: target, reopen: make(chan struct{}, 1), close: f.Close, write: func(b []byte) error {
 		n, err := f.Write(b)
 		if err != nil && n > 0 { // the disk is full, and only the beginning of the line was written
 			if cut := f.Truncate(end); cut != nil {
@@ -107,8 +110,8 @@ func (s *Sink) switchFile() error {
 	return nil
 }
 
-// Last returns the entry that ended the file when the sink was opened. Its Seq is 0 if the file was empty.
-func (s *Sink) Last() wire.AuditHead { return s.last }
+// Last returns the entry that ended the file when the sink was opened. Its Hash is empty if there is none. Call it before Run.
+func (s *Sink) Last() wire.AuditEntry { return s.last }
 
 // Copied is the number of the last entry that the sink has copied.
 func (s *Sink) Copied() uint64 { return s.copied.Load() }
@@ -118,7 +121,7 @@ func (s *Sink) Close() error { return s.close() }
 
 // lastEntry finds the last complete entry of the file and removes any incomplete line that a crash or a
 // full disk left after it. end is the new size of the file.
-func lastEntry(f *os.File) (last wire.AuditHead, end int64, err error) {
+func lastEntry(f *os.File) (last wire.AuditEntry, end int64, err error) {
 	r := bufio.NewReaderSize(f, 64<<10)
 	for {
 		line, err := r.ReadBytes('\n')
@@ -132,13 +135,14 @@ func lastEntry(f *os.File) (last wire.AuditHead, end int64, err error) {
 			return last, 0, err
 		}
 		var e struct {
-			Seq  uint64 `json:"seq"`
-			Hash string `json:"hash"`
+			Seq  uint64          `json:"seq"`
+			At   wire.HashedTime `json:"at"`
+			Hash string          `json:"hash"`
 		}
 		if err := json.Unmarshal(bytes.TrimSpace(line), &e); err != nil {
 			return last, 0, fmt.Errorf("a line of the file is not an audit entry: %s", err)
 		}
-		last, end = wire.AuditHead{Seq: e.Seq, Hash: e.Hash}, end+int64(len(line))
+		last, end = wire.AuditEntry{Seq: e.Seq, At: e.At, Hash: e.Hash}, end+int64(len(line))
 	}
 	return last, end, f.Truncate(end)
 }
@@ -149,41 +153,22 @@ const retryAfter = 5 * time.Second
 // Run copies entries until ctx ends, then closes the sink.
 func (s *Sink) Run(ctx context.Context, src Source) {
 	defer s.Close()
-	next, hash := s.from, s.last.Hash
-	s.copied.Store(next)
-	moved := false // the file may have been renamed, and is not open again yet
+	s.copied.Store(s.last.Seq)
 	for {
-		entries, more, err := src.After(ctx, next)
-		if err == nil && moved {
-			err = s.switchFile()
-			moved = err != nil
-		}
-		if moved {
-			entries = nil
-		}
-		for _, e := range entries {
-			// Check that e continues the hash chain in the file, because a failover to a lagging standby database can
-			// lose entries while the plane is running.
-			if hash != "" && e.Prev != hash && s.path != "" {
-				err = fmt.Errorf("entry %d of the audit log does not follow entry %d in the --audit-sink file: the store has lost entries; move that file away and restart planed", e.Seq, next)
-				break
-			}
-			var b []byte
-			if b, err = json.Marshal(e); err != nil {
-				break
-			}
-			if err = s.write(append(b, '\n')); err != nil {
-				break
-			}
-			next, hash = e.Seq, e.Hash
-			s.copied.Store(next)
+		log, more, err := src.After(ctx, s.last.Seq)
+		diverged := err == nil && !s.continues(log)
+		switch {
+		case diverged:
+			err = s.StartOver(ctx, src, log.Head)
+		case err == nil:
+			err = s.copy(log.Entries)
 		}
 		s.set(err)
 		var retry <-chan time.Time
 		switch {
 		case err != nil:
 			more, retry = nil, time.After(retryAfter)
-		case len(entries) > 0 && len(s.reopen) == 0:
+		case (diverged || len(log.Entries) > 0) && len(s.reopen) == 0:
 			continue
 		}
 		select {
@@ -192,9 +177,62 @@ func (s *Sink) Run(ctx context.Context, src Source) {
 		case <-more:
 		case <-retry:
 		case <-s.reopen:
-			moved = true
+			s.moved = true
 		}
 	}
+}
+
+// continues reports whether a page of the log continues what was copied. It does not if the store has gone back in time.
+func (s *Sink) continues(log wire.Audit) bool {
+	switch {
+	case log.Head.Seq < s.last.Seq:
+		return false
+	case s.last.Hash == "" || s.path == "":
+		return true
+	case log.Head.Seq == s.last.Seq:
+		return log.Head.Hash == s.last.Hash
+	}
+	return len(log.Entries) == 0 || log.Entries[0].Seq > s.last.Seq+1 || log.Entries[0].Prev == s.last.Hash
+}
+
+// StartOver sets the file aside, so that Run copies the whole log to a new one. Other sinks continue with the entry at head.
+// It must not be called during Run.
+func (s *Sink) StartOver(ctx context.Context, src Source, head wire.AuditHead) error {
+	if s.path == "" {
+		s.last = wire.AuditEntry{Seq: max(head.Seq, 1) - 1}
+		return nil
+	}
+	if err := src.SetAside(ctx, s.last); err != nil {
+		return fmt.Errorf("the store has lost entries, and the --audit-sink file cannot be set aside: %w", err)
+	}
+	s.last = wire.AuditEntry{}
+	s.moved = true
+	s.copied.Store(0)
+	return nil
+}
+
+func (s *Sink) copy(entries []wire.AuditEntry) error {
+	if s.moved {
+		if err := s.switchFile(); err != nil {
+			return err
+		}
+		s.moved = false
+	}
+	for _, e := range entries {
+		if s.last.Hash != "" && e.Prev != s.last.Hash && s.path != "" {
+			return fmt.Errorf("entry %d of the audit log does not follow entry %d in the --audit-sink file; move that file away and restart planed", e.Seq, s.last.Seq)
+		}
+		line, err := json.Marshal(e)
+		if err != nil {
+			return err
+		}
+		if err := s.write(append(line, '\n')); err != nil {
+			return err
+		}
+		s.last = e
+		s.copied.Store(e.Seq)
+	}
+	return nil
 }
 
 func (s *Sink) set(err error) {

@@ -67,7 +67,7 @@ func fullDisk(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer f.Close()
-	if last, _, err := lastEntry(f); err != nil || last != Head(all[len(all)-1]) {
+	if last, _, err := lastEntry(f); err != nil || Head(last) != Head(all[len(all)-1]) {
 		t.Errorf("%+v, %v", last, err)
 	}
 }

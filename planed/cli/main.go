@@ -50,6 +50,7 @@ func App(version string) *command.App {
 			restorePartCommand(),
 			migrateCommand(),
 			recoverCommand(),
+			recoverRollbackCommand(),
 			caCommand(),
 			{
 				Name: "openapi", Summary: "print the OpenAPI document for the plane's HTTP API",

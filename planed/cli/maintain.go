@@ -112,6 +112,9 @@ func printStatus(out *command.Text, s admin.Status) error {
 	if s.StoreError != "" {
 		line("store_error", "%s", s.StoreError)
 	}
+	if s.RolledBack {
+		line("rollback", "the store has lost entries, and older orders are held; see planed help recover-rollback")
+	}
 	stored("audit", "entry %d, %s", s.AuditHead.Seq, s.AuditHead.Hash)
 	stored("audit_log", "%d entries, %.1f MiB", s.AuditEntries, float64(s.AuditBytes)/(1<<20))
 	for _, e := range s.Expiring {
@@ -260,21 +263,15 @@ store to a new database with planed migrate.`,
 				return fault.Of(err).WithHint("%s", restore.SavedFiles(dir))
 			}
 			r, err := restore.Run(ctx, o)
-			return c.Show(r, err, func() error { return printRestored(c.Stdout, r, o.Audit) })
+			return c.Show(r, err, func() error { return printRestored(c.Stdout, r) })
 		},
 	}
 }
 
-// printRestored prints the report. `audit` is the --replay-audit file, or "" if none was given.
-func printRestored(out *command.Text, r *restore.Report, audit string) error {
+func printRestored(out *command.Text, r *restore.Report) error {
 	w, flush := out.Buffered()
 	line := func(k, format string, args ...any) { w.Printf("%-12s %s\n", k, fmt.Sprintf(format, args...)) }
 	printRestoreReport(r, line)
-	if audit != "" {
-		line("next", "if planed serve --audit-sink writes to %s, move that file away: the plane does not start if this file has entries that the store does not have", audit)
-	} else {
-		line("next", "if you run planed serve with --audit-sink FILE, move that file away: the plane does not start if this file has entries that the store does not have")
-	}
 	line("next", "start the plane; users must log in again and run fleet audit verify --reset once")
 	return flush()
 }
@@ -288,6 +285,11 @@ func printRestoreReport(r *restore.Report, line func(subject, format string, arg
 		}
 	}
 	line("backup", "%s, audit entry %d", age, r.Head.Seq)
+	printLosses(r, line)
+}
+
+// printLosses prints the part of a report that a restore shares with the recovery from a rollback.
+func printLosses(r *restore.Report, line func(subject, format string, args ...any)) {
 	line("invalidated", "%d sessions, %d invitations, %d waiting machines", r.Sessions, r.Invitations, r.Enrollments)
 	line("unknown", "all tokens that are newer than the backup, including the join tokens of images and admissions")
 	if r.OtherRoot {

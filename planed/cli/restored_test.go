@@ -12,24 +12,11 @@ import (
 	"fleet.example/fleet/planed/restore"
 )
 
-func TestRestoreTellsPersonToMoveAuditSink(t *testing.T) {
-	t.Parallel()
-	for audit, want := range map[string]bool{"/var/lib/fleet/audit.log": true, "": false} {
-		var out strings.Builder
-		if err := printRestored(command.NewText(&out), &restore.Report{}, audit); err != nil {
-			t.Fatal(err)
-		}
-		if got := strings.Contains(out.String(), "writes to /var/lib/fleet/audit.log, move that file away"); got != want {
-			t.Errorf("%q: %s", audit, out.String())
-		}
-	}
-}
-
 func TestRestoreShowsNoNegativeAge(t *testing.T) {
 	t.Parallel()
 	age := -time.Hour.Seconds() // the clock was set back after the backup
 	var out strings.Builder
-	if err := printRestored(command.NewText(&out), &restore.Report{BackupAt: wire.TimeOf(time.Now()), AgeS: &age}, ""); err != nil || strings.Contains(out.String(), "ago") {
+	if err := printRestored(command.NewText(&out), &restore.Report{BackupAt: wire.TimeOf(time.Now()), AgeS: &age}); err != nil || strings.Contains(out.String(), "ago") {
 		t.Error(out.String(), err)
 	}
 }

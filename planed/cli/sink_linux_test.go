@@ -18,7 +18,6 @@ import (
 
 	"fleet.example/fleet/contrib/test/programs"
 	"fleet.example/fleet/core/client/planeclient"
-	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/planed/audit"
 )
@@ -86,8 +85,8 @@ func TestAuditSinkHasEveryEntryOnce(t *testing.T) {
 	}
 }
 
-// If audit entries are removed or replaced in the store, but the audit sink still has them, the plane refuses to
-// start. If an entry is missing from the middle of the log, `planed check` detects that even without the sink.
+// If audit entries are removed or replaced in the store, but the audit sink still has them, the plane reports a
+// rollback. If an entry is missing from the middle of the log, `planed check` detects that even without the sink.
 func TestShortenedAuditLogIsDetected(t *testing.T) {
 	t.Parallel()
 	file := filepath.Join(t.TempDir(), "audit.jsonl")
@@ -143,8 +142,13 @@ func TestShortenedAuditLogIsDetected(t *testing.T) {
 		},
 	} {
 		edit(t, p.dir, func(tx *bbolt.Tx) error { return harm(tx.Bucket([]byte("audit"))) })
-		if _, errOut, exit := planed(t, "serve", "--data", p.dir, "--listen", "127.0.0.1:0", "--audit-sink", file); exit != fault.Refused || !strings.Contains(errOut, "audit log in the store") {
-			t.Errorf("%s: exit %d: %s", name, exit, errOut)
+		p.start()
+		if !p.status().RolledBack {
+			t.Errorf("%s: the plane reports no rollback", name)
+		}
+		p.term()
+		if err := os.Rename(file+".before-restore.1", file); err != nil {
+			t.Fatalf("%s: the plane did not preserve the sink's file: %v", name, err)
 		}
 		if err := os.WriteFile(filepath.Join(p.dir, "plane.db"), whole, 0o600); err != nil {
 			t.Fatal(err)

@@ -43,6 +43,7 @@ const (
 	fileClock           = "clock.json"
 	FilePace            = "pace.json"
 	FileReplicaKey      = "replica.key"
+	FileReceiptKey      = "receipt.key"
 	FileEdition         = "edition.json" // records which version of the shared files this replica has
 	FileGatePool        = "gate.pool"    // the gate tokens in use; replicas keep them in their database
 	FileSocket          = "admin.sock"

@@ -36,6 +36,8 @@
 //   - `clock.json`: the last time that the plane trusted its clock. If it is lost, the plane uses the time of its
 //     files.
 //   - `replica.key`: the key of the secrets that replicas share. If it is lost, copy it from another replica.
+//   - `receipt.key`: authenticates receipts (package rollback), unless the store is in PostgreSQL. If it is lost, the plane
+//     creates a new one, and cannot notice a rollback to an earlier time.
 //   - `edition.json`: which shared files a replica last had. If it is lost, the replica takes the files of the others.
 //   - `*.replaced`: A changed file that did not fit the files of the other replicas.
 //   - `notified.json`: the states that `--notify` has reported. If it is lost, the plane reports the current states

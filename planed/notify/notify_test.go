@@ -153,6 +153,7 @@ func (p *plane) Orders(_ context.Context, f store.OrderFilter, _ machine.By) ([]
 func (p *plane) Audit(_ context.Context, f store.AuditFilter) (a wire.Audit, _ error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+	a.Head.Seq = uint64(len(p.orders))
 	for i, o := range p.orders[f.After:] {
 		a.Entries = append(a.Entries, wire.AuditEntry{Seq: f.After + uint64(i) + 1, Action: "order.end", Subject: "machine:web", Detail: map[string]string{"order": o.ID}})
 	}

@@ -30,8 +30,12 @@ const (
 func (n *Notifier) collectOrders(ctx context.Context) error {
 	for len(n.state.Orders) < maxOrders {
 		log, err := n.Store.Audit(ctx, store.AuditFilter{After: n.state.Audit, Limit: auditPage})
-		if err != nil || len(log.Entries) == 0 {
+		if err != nil {
 			return err
+		}
+		if len(log.Entries) == 0 {
+			n.state.Audit = min(n.state.Audit, log.Head.Seq) // a rollback shortens the log
+			return nil
 		}
 		for _, e := range log.Entries {
 			if e.Action == "order.end" {

@@ -55,9 +55,18 @@ func holdsBack(reason string, t Terms) bool {
 // Expired reports whether the order is waiting and can no longer be handed out.
 func (e *Entry) Expired(now time.Time) bool { return !e.Claimed && !now.Before(e.ExpiresAt) }
 
-// early reports whether the order waits for its own time, for an earlier release, for its version to recover, or for a sync.
+// HeldByRollback reports whether an unresolved rollback of the store holds the order. lastOrder is the highest order number
+// when the plane noticed it. Repairs, changes of signers, and stopping or uninstalling an agent are never held, because
+// delaying them is the greater risk.
+func (e *Entry) HeldByRollback(lastOrder uint64) bool {
+	isUrgent := e.Terms.Repair || e.Terms.Kind == wire.KindSigners || e.Terms.Kind == wire.KindUpkeep
+	return e.Number <= lastOrder && !isUrgent
+}
+
+// early reports whether the order waits for its own time, for an earlier release, for its version to recover, for a sync, or
+// for the recovery from a rollback.
 func (e *Entry) early(now time.Time) bool {
-	return e.AwaitsEarlier || e.Unhealthy || e.Outdated || e.beforeItsTime(now)
+	return e.AwaitsEarlier || e.Unhealthy || e.Outdated || (e.RolledBack && !e.Claimed) || e.beforeItsTime(now)
 }
 
 // beforeItsTime reports whether the order waits for its earliest start, or for its window.
@@ -101,7 +110,7 @@ func Next(queue []Entry, c Claim, now time.Time) int {
 			e := &queue[i]
 			isCandidate := !e.Claimed
 			if resend {
-				isCandidate = c.Lacks(e)
+				isCandidate = c.Lacks(e) && !e.RolledBack
 			}
 			if !isCandidate || e.Expired(now) || e.early(now) {
 				continue

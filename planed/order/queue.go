@@ -37,6 +37,7 @@ type Entry struct {
 	Merit          Merit  // see Batch.Merit
 	Unhealthy      bool   // the order HeedsHealth, and releasestate.Health holds its version
 	Outdated       bool   // see ConflictsWith
+	RolledBack     bool   // see HeldByRollback
 	// Arrange sets the last three fields.
 	AwaitsEarlier bool   // see keepFirstSequence
 	Replaced      bool   // the order must be cancelled for a later version

@@ -103,6 +103,9 @@ func (o *Order) Explain(queue []Entry, now time.Time) {
 	} else if e.beforeItsTime(now) && !e.Terms.Window.unknown() {
 		o.Waits = append(o.Waits, wire.OrderOutsideWindow)
 	}
+	if e.RolledBack {
+		o.Waits = append(o.Waits, wire.OrderWaitsRollback)
+	}
 	if e.Outdated {
 		o.Waits = append(o.Waits, wire.OrderOutdated)
 	}
@@ -187,6 +190,6 @@ func (o *Order) Stuck(m *wire.Machine, now time.Time) bool {
 		return true
 	}
 	planned := []string{wire.OrderWaitsCheck, wire.OrderWaitsCanary, wire.OrderWaitsPlace, wire.OrderWaitsSilent, wire.OrderWaitsRelease, wire.OrderWaitsSequence,
-		wire.OrderWaitsHealth, wire.OrderOutdated}
+		wire.OrderWaitsHealth, wire.OrderOutdated, wire.OrderWaitsRollback}
 	return !slices.ContainsFunc(o.waitsFor(m, now), func(code string) bool { return slices.Contains(planned, code) })
 }

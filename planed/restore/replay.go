@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
@@ -71,6 +72,20 @@ type replay struct {
 	materials map[string]*rotation.State
 	order     []string
 	removed   map[string]bool // names of removed persons; later entries with such a name are about somebody else
+}
+
+// newReplay returns a replay that fills in r.Replayed.
+func newReplay(st target, r *Report) *replay {
+	r.Replayed = &Replayed{Deleted: []string{}, Locked: []string{}, Removed: []string{}, Keys: []string{}, Tokens: []string{}, Lost: []Lost{}, NotApplied: []NotApplied{}}
+	return &replay{st: st, out: r.Replayed, machines: map[string]*fate{}, materials: map[string]*rotation.State{}, removed: map[string]bool{}}
+}
+
+// finish follows the last entry.
+func (p *replay) finish(ctx context.Context, now time.Time) error {
+	if err := p.revive(ctx, now); err != nil {
+		return err
+	}
+	return p.name(ctx)
 }
 
 func (p *replay) fate(id string) *fate {

@@ -17,6 +17,8 @@
 // The backup also accepts the secrets that later rotations retired. The replay marks each such rotation in the store,
 // where it needs attention until it is repeated, and requests it again unless that needs a user's decision.
 //
+// Recover applies the same replay to a store that went back in time without a restore (see package rollback).
+//
 // # Interruptions
 //
 // All changes are made to a copy next to the store. The last step renames the copy over the store. If the
@@ -45,7 +47,7 @@ import (
 	"fleet.example/fleet/core/text/textfile"
 	"fleet.example/fleet/planed/audit"
 	"fleet.example/fleet/planed/datadir"
-	"fleet.example/fleet/planed/rotation"
+	"fleet.example/fleet/planed/store"
 )
 
 // FormerFile is the file name under which the replaced store is kept.
@@ -78,6 +80,12 @@ type Report struct {
 	OtherRoot bool `json:"other_root,omitempty"`
 	// Database says what happened to the PostgreSQL database, if the plane had one.
 	Database string `json:"database,omitempty"`
+	// LostEntry is set by Recover: the lost part of the audit log reached at least this entry.
+	LostEntry uint64 `json:"lost_entry,omitempty"`
+}
+
+func (r *Report) setVoided(v store.Voided) {
+	r.Sessions, r.Invitations, r.Enrollments, r.Orders = v.Sessions, v.Invitations, v.Enrollments, v.Orders
 }
 
 // Replayed describes the changes that were applied from the copy of the audit log.
@@ -238,7 +246,7 @@ func (o Options) change(ctx context.Context, path string, r *Report) (err error)
 	if err != nil {
 		return err
 	}
-	r.Sessions, r.Invitations, r.Enrollments, r.Orders = v.Sessions, v.Invitations, v.Enrollments, v.Orders
+	r.setVoided(v)
 	if o.Accept {
 		return nil
 	}
@@ -253,12 +261,7 @@ func (o Options) replay(ctx context.Context, st target, r *Report) error {
 		return fmt.Errorf("cannot read the audit log: %w", err)
 	}
 	defer f.Close()
-	refuse := func(format string, args ...any) error {
-		return fault.New(fault.Refused, "audit_broken", "%s: "+format, append([]any{o.Audit}, args...)...).
-			WithHint("use a complete copy of the audit log: the file written by planed serve --audit-sink, or the output of fleet audit --jsonl")
-	}
-	r.Replayed = &Replayed{Deleted: []string{}, Locked: []string{}, Removed: []string{}, Keys: []string{}, Tokens: []string{}, Lost: []Lost{}, NotApplied: []NotApplied{}}
-	p := &replay{st: st, out: r.Replayed, machines: map[string]*fate{}, materials: map[string]*rotation.State{}, removed: map[string]bool{}}
+	p := newReplay(st, r)
 	var failed error
 	c := chain{head: r.Head, apply: func(e wire.AuditEntry) error {
 		if o.isRepeated && r.Replayed.Entries == 0 && e.Actor == actor {
@@ -274,19 +277,21 @@ func (o Options) replay(ctx context.Context, st target, r *Report) error {
 	case failed != nil:
 		return fmt.Errorf("cannot replay audit entry %d: %w", c.head.Seq, failed)
 	case err != nil:
-		return refuse("%s", err)
+		return refuseLog(o.Audit, err)
 	}
 	if !c.met {
-		return refuse("it does not contain entry %d, the last entry in the backup", r.Head.Seq)
+		return refuseLog(o.Audit, fmt.Errorf("it does not contain entry %d, the last entry in the backup", r.Head.Seq))
 	}
 	r.Replayed.Until, r.Replayed.At = c.head, c.at
 	if err := ctx.Err(); err != nil {
 		return err
 	}
-	if err := p.revive(ctx, o.Now()); err != nil {
-		return err
-	}
-	return p.name(ctx)
+	return p.finish(ctx, o.Now())
+}
+
+func refuseLog(name string, why error) error {
+	return fault.New(fault.Refused, "audit_broken", "%s: %s", name, why).
+		WithHint("use a complete copy of the audit log: the file written by planed serve --audit-sink, or the output of fleet audit --jsonl")
 }
 
 // place moves the restored copy into place. It keeps the previous store as FormerFile.

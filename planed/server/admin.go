@@ -53,6 +53,10 @@ func (s *Server) Status(ctx context.Context) (admin.Status, error) {
 		g.Refused, g.RefusedSince = n, wire.TimeOf(since)
 		out.Gate = g
 	}
+	if err == nil {
+		timeline, _ := s.store.Timeline(ctx) // the status is useful without it
+		out.RolledBack = timeline.Rollback != nil
+	}
 	out.Expiring = s.expiring(ctx)
 	if s.notifier != nil {
 		out.Notify = s.notifier.Failure()

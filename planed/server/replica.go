@@ -88,6 +88,7 @@ func (s *Server) relogin() {
 }
 
 func (s *Server) catchUp(ctx context.Context) error {
+	s.watch.Receipt(ctx) // judges the previous one; after an error, the next round does
 	if err := s.replica.files.Follow(ctx); err != nil {
 		return err
 	}

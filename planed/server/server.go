@@ -38,6 +38,7 @@ import (
 	"fleet.example/fleet/planed/machine"
 	"fleet.example/fleet/planed/notify"
 	"fleet.example/fleet/planed/replica"
+	"fleet.example/fleet/planed/rollback"
 	"fleet.example/fleet/planed/rotation"
 	"fleet.example/fleet/planed/signedconfig"
 	"fleet.example/fleet/planed/store"
@@ -62,6 +63,7 @@ type Server struct {
 	expiry     *expirywarn.Watch
 	presented  datadir.Presented
 	sink       *audit.Sink
+	watch      *rollback.Watch
 	notifier   *notify.Notifier // nil without --notify
 	started    time.Time
 	conns      atomic.Int64
@@ -141,17 +143,9 @@ func Start(o *Options) (_ *Server, err error) {
 	if mtls != nil {
 		s.listeners = append(s.listeners, mtls)
 	}
-	if o.AuditSink != "" {
-		head, err := s.store.AuditHead(context.Background())
-		if err != nil {
-			return nil, err
-		}
-		if s.sink, err = audit.OpenSink(o.AuditSink, head); err != nil {
-			return nil, err
-		}
-		if err = s.sinkFits(); err != nil {
-			return nil, err
-		}
+	s.watch = &rollback.Watch{Store: s.store, Key: s.receiptKey(), Log: o.Log}
+	if err = s.openSink(); err != nil {
+		return nil, err
 	}
 	s.expiry = &expirywarn.Watch{Certificates: s.certificatesInUse, Tokens: s.store.Tokens}
 	s.openPacer()
@@ -197,6 +191,7 @@ func Start(o *Options) (_ *Server, err error) {
 			Deciding: func(session secret.Digest, who store.Principal) time.Duration { return s.api.Admitting(session, who) }}).Handlers(),
 		PagesURL:     o.PagesURL,
 		Restored:     restoremark.Open(o.Dir),
+		Rollback:     s.watch,
 		AddHostFacts: s.addHostFacts,
 		Expiry:       s.expiry,
 		Refused:      s.pacer.Refused,
@@ -210,32 +205,6 @@ func Start(o *Options) (_ *Server, err error) {
 		return nil, err
 	}
 	return s, nil
-}
-
-// sinkFits returns an error if the store does not contain the last entry of the
-// audit sink. The sink copies only durable entries. If the store lacks one of them, the audit log was
-// shortened, or the store is an older copy.
-func (s *Server) sinkFits() error {
-	last := s.sink.Last()
-	if last.Seq == 0 {
-		return nil
-	}
-	doc, err := s.store.Audit(context.Background(), store.AuditFilter{After: last.Seq - 1, Limit: 1})
-	if err != nil {
-		return err
-	}
-	if len(doc.Entries) == 1 {
-		switch e := doc.Entries[0]; {
-		case audit.Head(e) == last, e.Seq == last.Seq+1 && e.Prev == last.Hash: // second case: the log was pruned exactly up to the last copied entry
-			return nil
-		case e.Seq > last.Seq:
-			return fault.New(fault.Refused, "audit_truncated", "audit entries %d to %d were removed before they were copied to %s", last.Seq+1, e.Seq-1, s.opts.AuditSink).
-				WithHint("append the missing entries to %[1]s from a file that planed audit export wrote earlier, or move %[1]s away so that planed starts a new copy", s.opts.AuditSink)
-		}
-	}
-	return fault.New(fault.Refused, "audit_truncated", "the audit log in the store does not match its copy in %s: entry %d of the copy is missing or different in the store, which ends at entry %d",
-		s.opts.AuditSink, last.Seq, doc.Head.Seq).
-		WithHint("if you ran planed restore, move %s away so that planed starts a new copy; if you did not, the store has lost audit entries", s.opts.AuditSink)
 }
 
 func openCertificates(o *Options, own *authority) (certificates, error) {
@@ -360,7 +329,7 @@ func (s *Server) Run(ctx context.Context, hup <-chan os.Signal) error {
 		s.wg.Go(func() { e.Run(store.Urgent(work)) })
 	}
 	if s.sink != nil {
-		s.wg.Go(func() { s.sink.Run(work, auditSource{s.store}) })
+		s.wg.Go(func() { s.sink.Run(work, auditSource{s}) })
 	}
 	if s.replica != nil {
 		s.wg.Go(func() { s.replica.Run(work) })
@@ -476,11 +445,7 @@ func (s *Server) reload() {
 		s.opts.Log.Info("certificate authority reloaded")
 		s.offerFiles()
 	}
-	for _, e := range s.engines {
-		if err := e.Reload(context.Background()); err != nil {
-			s.opts.Log.Error("cannot reload rotated material, keeping the previous one", "kind", e.Kind, "error", err.Error())
-		}
-	}
+	s.reloadEngines()
 	if f, ok := s.certs.(*fileCert); ok {
 		f.reload(s.place.Current())
 	}
@@ -489,11 +454,10 @@ func (s *Server) reload() {
 	}
 }
 
-// auditSource provides the audit log of the store to a sink.
-type auditSource struct{ st store.Auditor }
-
-func (a auditSource) After(ctx context.Context, seq uint64) ([]wire.AuditEntry, <-chan struct{}, error) {
-	changed := a.st.AuditChanged() // subscribe before reading, so that no new entry is missed
-	doc, err := a.st.Audit(ctx, store.AuditFilter{After: seq, Limit: 200})
-	return doc.Entries, changed, err
+func (s *Server) reloadEngines() {
+	for _, e := range s.engines {
+		if err := e.Reload(context.Background()); err != nil {
+			s.opts.Log.Error("cannot reload rotated material, keeping the previous one", "kind", e.Kind, "error", err.Error())
+		}
+	}
 }

@@ -403,6 +403,7 @@ type Store interface {
 	Web
 	Material
 	Auditor
+	Timelines
 	Maintenance
 	Replicas
 }

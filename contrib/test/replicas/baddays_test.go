@@ -108,17 +108,21 @@ func TestFailoverToStreamingStandby(t *testing.T) {
 	w.sheds()
 	w.ok(standby.Promote())
 	tr.finish()
+	if w.a.status().RolledBack {
+		t.Error("a clean failover counts as a rollback")
+	}
 }
 
-func TestAuditSinkNoticesFailoverToStandbyThatWasBehind(t *testing.T) {
+func TestFailoverToStandbyThatWasBehindIsNoticedAndReplayed(t *testing.T) {
 	slow(t)
 	w := newWorld(t, pgtest.NewServer(t, pgtest.Options{}))
-	old := w.admit("old")
+	old, stolen := w.admit("old"), w.admit("stolen")
 	standby := must(w.db.Server.Standby())
 	defer standby.Close()
 	w.ok(standby.Promote())
 	lost := w.admit("lost")
-	w.await("the copy", func() bool { return strings.Contains(read(w.a.dir+".audit"), lost.id) })
+	w.expect(200, w.url, w.owner.asks("DELETE "+wire.PathMachines+"/"+stolen.id, nil))
+	w.await("the copy", func() bool { return strings.Contains(read(w.a.dir+".audit"), "machine.delete") })
 	for _, r := range w.all {
 		r.network.Redirect(standby.Addr)
 	}
@@ -128,10 +132,20 @@ func TestAuditSinkNoticesFailoverToStandbyThatWasBehind(t *testing.T) {
 	for _, r := range w.all {
 		w.expect(200, r.url, old.check())
 		w.await(r.name+" to list the machines of the standby", func() bool {
-			return len(get[wire.Machines](w, r.url, w.owner.asks("GET "+wire.PathMachines, nil)).Machines) == 3
+			return len(get[wire.Machines](w, r.url, w.owner.asks("GET "+wire.PathMachines, nil)).Machines) == 4
 		})
 	}
-	w.a.shows("the store has lost entries")
+	w.b.shows("the store has lost entries")
+	w.await("a new copy", func() bool { return strings.Contains(read(w.a.dir+".audit"), "plane.rollback") })
+	if out := w.must(bin+"/planed", "recover-rollback", "--data", w.a.dir); !strings.Contains(out, "lost         "+lost.id) {
+		t.Errorf("the report does not name the machine that was admitted in the lost time:\n%s", out)
+	}
+	w.expect(410, w.b.url, stolen.check())
+	w.a.end(syscall.SIGTERM)
+	w.a.start()
+	if w.a.status().RolledBack {
+		t.Error("the rollback is still reported after the recovery and a restart")
+	}
 }
 
 func TestConnectionsBreakInTheMiddleOfStatements(t *testing.T) {

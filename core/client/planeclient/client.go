@@ -39,6 +39,7 @@ import (
 	"fleet.example/fleet/core/client/dialer"
 	"fleet.example/fleet/core/client/planecert"
 	"fleet.example/fleet/core/client/proxy"
+	"fleet.example/fleet/core/client/receipt"
 	"fleet.example/fleet/core/client/retryafter"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/cahint"
@@ -78,6 +79,8 @@ type Options struct {
 	Context context.Context
 	// Proxy, if set, overrides HTTPS_PROXY and NO_PROXY. Do not use it with shared connections.
 	Proxy *proxy.Setting
+	// Receipts, if set, makes the client a witness of rollbacks. Close saves the latest receipt.
+	Receipts *receipt.Keeper
 	// Joining is set by a machine that asks to join. It verifies the plane as its checks will: see package planecert. Do not
 	// use it with shared connections or with Client.At.
 	Joining bool
@@ -95,6 +98,8 @@ type Client struct {
 	tokenEnds    func(wire.Token) // can be nil
 	rootReplaced func()           // can be nil
 	roots        string           // the value of wire.HeaderRoots
+
+	receipts *receipt.Keeper // can be nil
 
 	signer *signer // signs changes to access rights; nil unless SignWith was called
 	signed string  // the signature for a single request; change() sets it on a copy of the client
@@ -133,7 +138,7 @@ func New(o Options) (*Client, error) {
 			DisableCompression:     true,
 		}, o.RootsPEM)
 	})
-	return &Client{url: u, token: o.Token, auto: o.Automation, gate: o.Gate, kept: kept,
+	return &Client{url: u, token: o.Token, auto: o.Automation, gate: o.Gate, kept: kept, receipts: o.Receipts,
 		tokenEnds: o.TokenEnds, rootReplaced: o.RootReplaced, roots: strings.Join(cahint.OfRoots(o.RootsPEM), " "),
 		http: &http.Client{
 			Transport:     t,
@@ -165,6 +170,7 @@ func (c *Client) As(token secret.Text) *Client {
 
 // Close closes idle connections, unless other clients use them too.
 func (c *Client) Close() {
+	c.receipts.Save()
 	if !c.kept {
 		c.http.CloseIdleConnections()
 	}
@@ -245,10 +251,12 @@ func (c *Client) open(ctx context.Context, method, path string, in any) (*http.R
 	if !c.token.Empty() {
 		req.Header.Set("Authorization", "Bearer "+c.token.Reveal())
 	}
+	c.receipts.Present(req.Header)
 	resp, err := c.send(req)
 	if err != nil {
 		return nil, c.unreachable(err)
 	}
+	c.receipts.Take(resp.Header)
 	if isList && resp.Header.Get("Content-Encoding") == "gzip" {
 		resp.Header.Del("Content-Encoding")
 		resp.Body = &gzipBody{ReadCloser: resp.Body}

@@ -17,6 +17,7 @@ const KeyEnds = "key_ends"
 // Kinds lists all kinds, causes before their effects. Nobody may change it.
 var Kinds = []Kind{
 	{Name: "cannot_write", Critical: true, describe: cannotWrite},
+	{Name: wire.OrderWaitsRollback, Critical: true, describe: rolledBack},
 	{Name: "low_disk", describe: lowDisk},
 	{Name: "old_backup", describe: oldBackup},
 	// This message arrives when the program works again, and tells people that they may have missed others.
@@ -63,6 +64,21 @@ func cannotWrite(doc *wire.Overview, _ time.Time) []Problem {
 	}
 	return one("the plane cannot write to its disk", showStatus,
 		OnPlaneHost(remedy.Fixes, "free space or repair the disk; the plane then resumes automatically", ""))
+}
+
+func rolledBack(doc *wire.Overview, _ time.Time) []Problem {
+	if doc.Rollback == nil {
+		return nil
+	}
+	const summary = "the plane's store was rolled back: removed access may work again, and older orders are held"
+	const command = AsPlane + "recover-rollback"
+	if doc.Rollback.HasLog {
+		return one(summary, OnPlaneHost(remedy.Fixes, "to replay the lost removals from the preserved audit log", command))
+	}
+	return one(summary,
+		OnPlaneHost(remedy.Fixes, "if a copy of the audit log survived", command+" --replay-audit FILE").WithPlaceholder(),
+		OnPlaneHost(remedy.Removes, "otherwise", command+" --accept-lost-deletions").
+			Destroying("the held orders and all logins; you must repeat recent removals, locks and rotations yourself"))
 }
 
 func lowDisk(doc *wire.Overview, now time.Time) []Problem {

@@ -138,6 +138,8 @@ type Overview struct {
 	GateReverted bool `json:"gate_reverted,omitempty"`
 	// UndoneRotations lists the kinds of material whose retired value is valid again after a restore.
 	UndoneRotations []string `json:"undone_rotations,omitempty"`
+	// Rollback is set while the store is known to be an earlier state of itself.
+	Rollback *Rollback `json:"rollback,omitempty"`
 	// Sessions lists up to MaxMachineSessions present machines with waiting or unread sessions. They are not a fault.
 	Sessions []MachineSessions `json:"sessions,omitempty"`
 }

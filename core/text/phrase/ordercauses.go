@@ -61,6 +61,8 @@ func WaitStep(o wire.OrderRecord, reason, machine string) remedy.Step {
 		return remedy.Fix("the machine's name or labels changed after the order was signed; to replace or cancel the order", "release", "sync")
 	case wire.OrderWaitsHealth:
 		return remedy.Look("this version failed its health check, and no machine passes it; to see what to do", "overview")
+	case wire.OrderWaitsRollback:
+		return remedy.Look("the plane's store went back in time, so this order may have been cancelled; to see what to do", "overview")
 	case wire.OrderNotBefore:
 		return remedy.Look("the order is scheduled to start later")
 	case wire.OrderOutsideWindow:

@@ -16,6 +16,7 @@
 //     account's login.
 //   - `verified-plugins/`: on macOS, the verified copies from which plugins run.
 //   - `planes/ID/plane.json`: URL, root certificates, the login key's fingerprint, last verified audit entry.
+//   - `planes/ID/receipt`: lets the plane notice that its store has gone back in time.
 //   - `planes/ID/session`: token of the login session (secret).
 //   - `planes/ID/retired-sessions`: tokens of earlier login sessions that `fleet logout` must revoke (secret).
 //   - `planes/ID/disputed-names.json`: names that mean different machines in a link and at the plane.

@@ -164,6 +164,9 @@ func (p *Plane) copyFromOtherURLs(ctx context.Context, first bool) {
 // Dir returns the directory with this workstation's state for the plane.
 func (p *Plane) Dir() string { return p.dir }
 
+// ReceiptFile returns the path for package receipt, or "" if nothing can be stored.
+func (p *Plane) ReceiptFile() string { return p.file("receipt") }
+
 // file returns the path of one of the plane's files. Without a directory, it returns "", which names no file.
 func (p *Plane) file(names ...string) string {
 	if p.noState != nil {

@@ -8,7 +8,6 @@ import (
 	"go.etcd.io/bbolt"
 
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/planed/audit"
 	"fleet.example/fleet/planed/store"
 	"fleet.example/fleet/planed/store/ledger"
 )
@@ -70,22 +69,12 @@ func (s *Store) scanAudit(a *wire.Audit, f store.AuditFilter, from uint64) (next
 	return next, err
 }
 
-func auditHead(t *bbolt.Tx) (wire.AuditHead, error) {
-	_, v := t.Bucket(bucketAudit).Cursor().Last()
-	if v == nil {
-		return audit.Genesis, nil
-	}
-	e, err := ledger.DecodeEntry(v)
-	return audit.Head(e), err
-}
-
-// AuditHead returns the number and the hash of the last entry.
-func (s *Store) AuditHead(context.Context) (h wire.AuditHead, err error) {
-	err = s.db.View(func(t *bbolt.Tx) error {
-		h, err = auditHead(t)
-		return err
-	})
-	return h, err
+// AuditHead returns the number and the hash of the last durable entry. A read transaction could already see an entry that a
+// power cut would still remove.
+func (s *Store) AuditHead(context.Context) (wire.AuditHead, error) {
+	s.auditMu.Lock()
+	defer s.auditMu.Unlock()
+	return s.head, nil
 }
 
 // AuditChanged returns a channel that is closed at the next append.

@@ -107,6 +107,9 @@ func (s *Store) Unmark(ctx context.Context, actor string, now time.Time) (store.
 		t.del(bucketMeta, metaBackup)
 		t.del(bucketMeta, metaRoot)
 		t.fence("")
+		if err := ledger.BeginEpoch(t, now); err != nil {
+			return v, err
+		}
 		detail := map[string]string{"entries": strconv.FormatUint(head.Seq, 10)}
 		if !made.IsZero() {
 			detail["backup_at"] = made.Format(time.RFC3339)

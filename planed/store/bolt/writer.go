@@ -234,8 +234,8 @@ func storageError(err error) error {
 
 // announce publishes a new head of the audit log.
 func (s *Store) announce(head wire.AuditHead) {
-	s.head = head
 	s.auditMu.Lock()
+	s.head = head
 	close(s.auditChanged)
 	s.auditChanged = make(chan struct{})
 	s.auditMu.Unlock()

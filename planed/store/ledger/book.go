@@ -192,6 +192,9 @@ func (b *book) pacedQueue(machine string, now time.Time) ([]order.Entry, error) 
 	if err != nil {
 		return nil, err
 	}
+	if err := markHeld(b, queue); err != nil {
+		return nil, err
+	}
 	var numbers []uint64
 	for i := range queue {
 		if n := queue[i].Terms.BatchNumber; n != 0 {

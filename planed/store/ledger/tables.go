@@ -62,12 +62,15 @@ const (
 
 	// A planed that does not retire names neither reads nor changes this.
 	RetiredNames Table = "retired_name" // name → ID of the last machine that lost it, by a rename or a deletion
+
+	// A planed that does not notice rollbacks neither reads nor changes this.
+	PlaneFacts Table = "plane_fact" // timelineKey → store.Timeline
 )
 
 // Tables lists the tables above.
 var Tables = []Table{Installations, Persons, Keys, RemovedKeys, Sessions, Invitations, Tokens, Approvals, Guesses, Rotations,
 	Logs, LogTexts, Orders, OrderIDs, OpenOrders, SealedOrders, OrderTerms, HiddenOrders, OrderStops, Recalls, Invited, Batches, BatchIDs, BatchOrders, KeyOrigins,
-	BatchAbouts, Releases, ReleaseOrders, JoinTokens, Replacements, KeyLimits, Histories, VersionHealth, RetiredNames}
+	BatchAbouts, Releases, ReleaseOrders, JoinTokens, Replacements, KeyLimits, Histories, VersionHealth, RetiredNames, PlaneFacts}
 
 // SeqKey returns the key of an order or audit entry with this number.
 func SeqKey(n uint64) []byte { return binary.BigEndian.AppendUint64(nil, n) }

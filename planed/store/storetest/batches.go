@@ -34,6 +34,7 @@ func runBatches(t *testing.T, fresh func(t *testing.T) Fixture) {
 		{"StartedOrderIsNeverHandedOutAgain", startedOrderIsNeverHandedOutAgain},
 		{"RepeatedBootCountShowsForgetfulDisk", repeatedBootCountShowsForgetfulDisk},
 		{"MachinesSayWhatRanBeforeRestore", machinesSayWhatRanBeforeRestore},
+		{"RollbackHoldsOlderOrders", rollbackHoldsOlderOrders},
 		{"CanaryMustStillRun", canaryMustStillRun},
 		{"UninstalledCanaryCounts", uninstalledCanaryCounts},
 		{"DeletedCanaryFailsBatch", deletedCanaryFailsBatch},

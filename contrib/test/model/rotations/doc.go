@@ -1,5 +1,5 @@
 // Package rotations contains only a seeded test. It mixes every kind of rotation with reverted gate token files, clones,
-// snapshots, restarts, restores and the cron lines of the rotation guide, on both stores.
+// snapshots, restarts, restores, unannounced rollbacks of the plane and the cron lines of the rotation guide, on both stores.
 //
 // After each step, it checks two invariants:
 //
@@ -10,7 +10,7 @@
 // bubble of testing/synctest, with TLS over a network in memory. PostgreSQL is a real server, with one replica. A seed
 // fixes the steps, but not the order of check-ins.
 //
-// The test stays within what a plane can know. A restore has the audit log, and the backup has every machine. A snapshot
+// The test stays within what a plane can know. A restore or a recovery has the audit log, and the backup has every machine. A snapshot
 // is at most two rotations old. A copy runs next to its original until the plane suspects it. After a restore has
 // lost a URL or root, reinstalling a machine counts as a remedy.
 //

@@ -181,6 +181,7 @@ type plane struct {
 // backup is a copy of the store, and of the files on the plane's host.
 type backup struct {
 	store, dir, gateDir string
+	snapshot            []byte // the store, not marked as a backup
 }
 
 // createPlane returns the file with the owner's invitation.
@@ -259,7 +260,7 @@ func (w *world) backUp() {
 	synctest.Wait()
 	var store bytes.Buffer
 	w.check(w.plane.server.Backup(w.t.Context(), &store))
-	b := backup{store: w.fresh("backup"), dir: w.copyDir(w.plane.dir), gateDir: w.copyDir(filepath.Dir(w.plane.gateFile))}
+	b := backup{snapshot: store.Bytes(), store: w.fresh("backup"), dir: w.copyDir(w.plane.dir), gateDir: w.copyDir(filepath.Dir(w.plane.gateFile))}
 	w.write(b.store, store.Bytes())
 	w.check(datadir.MarkBackup(w.plane.dir, b.store, time.Now()))
 	w.plane.backup = b

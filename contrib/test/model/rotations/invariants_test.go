@@ -100,7 +100,7 @@ func (w *world) settle() (stranded []*machine) {
 func (o overview) explains(m *machine) bool {
 	rolledBack := m.newerDisk != ""
 	switch {
-	case o.lostWay():
+	case o.lostWay(), o.has(wire.OrderWaitsRollback):
 		return true
 	case o.names(wire.ConcernRevived, m) && (m.lost || rolledBack):
 		return true
@@ -108,7 +108,7 @@ func (o overview) explains(m *machine) bool {
 	return rolledBack && o.names(wire.ConcernBehind, m)
 }
 
-func (w *world) checkInvariants() {
+func (w *world) checkInvariants() overview {
 	stranded := w.settle()
 	o := w.overview()
 	for _, m := range w.machines {
@@ -122,9 +122,12 @@ func (w *world) checkInvariants() {
 			w.failf("the copy of %s has taken its identity", m.name)
 		}
 	}
-	w.noteGateTokens()
-	w.noteCredentials()
-	w.checkSecrets(o)
+	if !o.has(wire.OrderWaitsRollback) { // that problem says that any retired secret may be valid again
+		w.noteGateTokens()
+		w.noteCredentials()
+		w.checkSecrets(o)
+	}
+	return o
 }
 
 func (w *world) noteGateTokens() {

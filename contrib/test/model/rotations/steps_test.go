@@ -343,6 +343,10 @@ func (w *world) passMonth() {
 
 // restore restores the latest backup, on the same host or with the backup's files.
 func (w *world) restore() {
+	if w.rollsBack {
+		w.rollBack()
+		return
+	}
 	p := &w.plane
 	var log bytes.Buffer
 	w.check(p.server.ExportAudit(w.t.Context(), &log))
@@ -362,9 +366,44 @@ func (w *world) restore() {
 	options.Dir = p.dir
 	report, err := restore.Run(w.t.Context(), options)
 	w.check(err)
-	w.tellf("undone: %+v\n# lost: %+v", report.Replayed.Undone, report.Replayed.Lost)
 	w.chooseStore()
 	w.startPlane()
+	w.afterReplay(report)
+}
+
+// rollBack returns the whole host, or only the store, to the time of the backup. Nobody tells the plane.
+func (w *world) rollBack() {
+	p := &w.plane
+	w.must("token add %s --scope read --expires 1d --out %s", filepath.Base(w.fresh("lost")), w.fresh("token")) // at least one change is lost
+	var log bytes.Buffer
+	w.check(p.server.ExportAudit(w.t.Context(), &log))
+	w.stopPlane()
+	if w.oneIn(2) {
+		w.tellf("the plane's host is rolled back to a snapshot")
+		p.dir = w.copyDir(p.backup.dir)
+		p.gateFile = filepath.Join(w.copyDir(p.backup.gateDir), "gate")
+	} else {
+		w.tellf("the store is rolled back")
+	}
+	w.check(datadir.SetDSNFile(p.dir, ""))
+	w.write(filepath.Join(p.dir, datadir.FileStore), p.backup.snapshot)
+	w.chooseStore()
+	w.startPlane()
+
+	w.run("ls") // it fails if the session, the URL or the root is newer than the snapshot
+	w.logIn()
+	if !w.overview().has(wire.OrderWaitsRollback) {
+		w.failf("the overview does not report the rollback")
+	}
+	w.checkInvariants()
+	w.tellf("the owner runs planed recover-rollback")
+	report, err := p.server.RecoverRollback(w.t.Context(), restore.Recovery{Log: &log, LogName: "log"})
+	w.check(err)
+	w.afterReplay(report)
+}
+
+func (w *world) afterReplay(report *restore.Report) {
+	w.tellf("undone: %+v\n# lost: %+v", report.Replayed.Undone, report.Replayed.Lost)
 	w.logIn()
 	w.updateCrontab()
 	for _, m := range w.machines {

@@ -29,6 +29,7 @@ import (
 	"fleet.example/fleet/core/cli/support/installenv"
 	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/core/system/rmtree"
 )
@@ -40,17 +41,25 @@ const stepsPerSeed = 10
 // regressionSeeds reach rare cases. Changing the steps changes what they test.
 var regressionSeeds = []int{29, 258, 1595, 1697}
 
+// rollbackSeeds run with rollBack in place of restore.
+var rollbackSeeds = []int{1, 2, 3}
+
 func TestRotationsKeepMachinesAndRetireSecrets(t *testing.T) { // R20, R26, R27, R28
 	programs.IgnoreInstalled()
 	defer debug.SetGCPercent(debug.SetGCPercent(800))
-	t.Run("file", func(t *testing.T) { runSeeds(t, append([]int{1, 2, 3, 4}, regressionSeeds...), false) })
+	t.Run("file", func(t *testing.T) { runSeeds(t, append([]int{1, 2, 3, 4}, regressionSeeds...), false, false) })
+	t.Run("rollback-file", func(t *testing.T) { runSeeds(t, rollbackSeeds, false, true) })
 	t.Run("postgres", func(t *testing.T) {
 		pgtest.NewDatabase(t) // the shared server must start outside a bubble
-		runSeeds(t, []int{1}, true)
+		runSeeds(t, []int{1}, true, false)
+	})
+	t.Run("rollback-postgres", func(t *testing.T) {
+		pgtest.NewDatabase(t)
+		runSeeds(t, rollbackSeeds[:1], true, true)
 	})
 }
 
-func runSeeds(t *testing.T, chosen []int, postgres bool) {
+func runSeeds(t *testing.T, chosen []int, postgres, rollsBack bool) {
 	if *seeds != "" {
 		var first, last int
 		if _, err := fmt.Sscanf(*seeds, "%d-%d", &first, &last); err != nil {
@@ -71,7 +80,7 @@ func runSeeds(t *testing.T, chosen []int, postgres bool) {
 			realNow := time.Now()
 			synctest.Test(t, func(t *testing.T) {
 				time.Sleep(time.Until(realNow))
-				w := &world{t: t, dir: dir, dice: rand.New(rand.NewPCG(uint64(seed), 0)), postgres: postgres}
+				w := &world{t: t, dir: dir, dice: rand.New(rand.NewPCG(uint64(seed), 0)), postgres: postgres, rollsBack: rollsBack}
 				defer w.close()
 				w.play()
 			})
@@ -81,12 +90,13 @@ func runSeeds(t *testing.T, chosen []int, postgres bool) {
 
 // world is one seed. Only the test's goroutine changes it.
 type world struct {
-	t        *testing.T
-	dir      string
-	dice     *rand.Rand
-	postgres bool
-	story    strings.Builder
-	names    int // see fresh
+	t         *testing.T
+	dir       string
+	dice      *rand.Rand
+	postgres  bool
+	rollsBack bool // the plane returns to its backup without a restore
+	story     strings.Builder
+	names     int // see fresh
 
 	network  network
 	plane    plane
@@ -99,9 +109,15 @@ type world struct {
 
 func (w *world) play() {
 	w.setUp()
-	for range stepsPerSeed {
-		pick(w, steps)(w)
-		w.checkInvariants()
+	for i := range stepsPerSeed {
+		step := pick(w, steps)
+		if w.rollsBack && i == stepsPerSeed/2 { // every seed has at least one
+			step = (*world).rollBack
+		}
+		step(w)
+		if w.checkInvariants().has(wire.OrderWaitsRollback) {
+			w.failf("the overview reports a rollback that did not happen, or was resolved")
+		}
 		if w.oneIn(3) {
 			w.repair()
 		}

@@ -7,6 +7,7 @@ import (
 
 	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/client/proxy"
+	"fleet.example/fleet/core/client/receipt"
 	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/keyring"
 	"fleet.example/fleet/core/protocol/wire"
@@ -55,15 +56,15 @@ func (f *Factory) Connect() (*localstate.Plane, *planeclient.Client, error) {
 
 // planeClient returns the command's client, without a token.
 func (f *Factory) planeClient(p *localstate.Plane) (*planeclient.Client, error) {
-	return f.client(planeAt{server{p.URL(), p.RootsPEM()}, f.Identity.HasToken()})
+	return f.client(planeAt{server{p.URL(), p.RootsPEM()}, f.Identity.HasToken()}, p.ReceiptFile())
 }
 
 // AnonymousClient returns a client without a token, for a login or a plane that is not stored yet. The caller does not close it.
 func (f *Factory) AnonymousClient(url, rootsPEM string) (*planeclient.Client, error) {
-	return f.client(planeAt{server: server{url, rootsPEM}})
+	return f.client(planeAt{server: server{url, rootsPEM}}, "")
 }
 
-func (f *Factory) client(at planeAt) (*planeclient.Client, error) {
+func (f *Factory) client(at planeAt, receiptFile string) (*planeclient.Client, error) {
 	f.clients.mu.Lock()
 	defer f.clients.mu.Unlock()
 	if client := f.clients.planes[at]; client != nil {
@@ -75,6 +76,7 @@ func (f *Factory) client(at planeAt) (*planeclient.Client, error) {
 		Automation:   at.automation,
 		TokenEnds:    f.noteTokenEnd,
 		RootReplaced: f.noteRootReplaced,
+		Receipts:     receipt.Open(receiptFile),
 		Context:      f.call.Context(),
 	})
 	if err == nil {

@@ -1,0 +1,52 @@
+package api
+
+import (
+	"context"
+	"net/http"
+
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/planed/machine"
+)
+
+// judgeReceipt runs before authentication, because a rollback may have removed the caller's credential or gate token.
+func (a *API) judgeReceipt(rt *Route, c *call) {
+	presented := c.r.Header[wire.HeaderReceipt]
+	if len(presented) != 1 || a.Rollback == nil {
+		return
+	}
+	err := a.Rollback.Judge(c.ctx(), presented[0], "client")
+	if err == nil && rt.Who != Public && rt.Who != Enrolling {
+		c.receipts = a.Rollback
+	}
+}
+
+// giveReceipt must be called only for an authenticated caller. A user who changes something gets a receipt that covers the
+// change. Without a receipt, the caller keeps its previous one, so errors are ignored.
+func (c *call) giveReceipt() {
+	if c.receipts == nil {
+		return
+	}
+	issue := c.receipts.Receipt
+	if c.who.Kind != "" && c.r.Method != http.MethodGet {
+		issue = c.receipts.Refresh
+	}
+	if text, err := issue(c.ctx()); err == nil && text != c.r.Header.Get(wire.HeaderReceipt) {
+		c.w.Header().Set(wire.HeaderReceipt, text)
+	}
+}
+
+// verifyStore keeps a replica from handing out an order in the second between a failover and its next synchronization.
+func (a *API) verifyStore(ctx context.Context) error {
+	if a.Member == nil || a.Rollback == nil {
+		return nil
+	}
+	return a.Rollback.VerifyOwn(ctx)
+}
+
+func (a *API) addRollback(ctx context.Context, _ machine.By, doc *wire.Overview) error {
+	timeline, err := a.Store.Timeline(ctx)
+	if r := timeline.Rollback; r != nil {
+		doc.Rollback = &wire.Rollback{NoticedAt: wire.Time{Time: r.NoticedAt}, HasLog: len(r.Logs) > 0}
+	}
+	return err
+}

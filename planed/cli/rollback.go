@@ -1,0 +1,70 @@
+package cli
+
+import (
+	"context"
+	"fmt"
+	"os"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/planed/admin"
+	"fleet.example/fleet/planed/datadir"
+	"fleet.example/fleet/planed/restore"
+)
+
+type rollbackOptions struct {
+	replayAudit         string
+	acceptLostDeletions bool
+}
+
+func recoverRollbackCommand() *command.Command {
+	var opts rollbackOptions
+	return &command.Command{
+		Name: "recover-rollback", Summary: "resume after the store went back in time",
+		Help: `A snapshot rollback, a failover to a lagging standby or pg_restore turns the store into an
+unannounced backup: deleted machines and tokens, locked users and retired credentials work
+again. When the plane notices, it holds the existing orders until you run this command.
+
+As planed restore does, this replays the lost removals and locks from a copy of the audit log,
+and requests undone rotations again. By default, it uses the file that serve --audit-sink set
+aside on this host. It then cancels the held orders, and invalidates all sessions and
+invitations. The plane can keep running.`,
+		Flags: append(command.JSONFlags(false), dataFlag(),
+			command.String(&opts.replayAudit, "replay-audit", "", "read the audit log from before the rollback from `FILE`"),
+			command.Bool(&opts.acceptLostDeletions, "accept-lost-deletions", "recover without a copy of the audit log")),
+		Run: func(ctx context.Context, c *command.Call) error { return runRecoverRollback(ctx, c, opts) },
+	}
+}
+
+func runRecoverRollback(ctx context.Context, c *command.Call, opts rollbackOptions) error {
+	recovery := restore.Recovery{LogName: opts.replayAudit, Accept: opts.acceptLostDeletions}
+	if opts.replayAudit != "" {
+		if opts.acceptLostDeletions {
+			return fault.Usagef("cannot use --replay-audit with --accept-lost-deletions")
+		}
+		file, err := os.Open(opts.replayAudit)
+		if err != nil {
+			return fmt.Errorf("cannot read the audit log: %w", err)
+		}
+		defer file.Close()
+		recovery.Log = file
+	}
+	return maintain(c, func(_ string, _ datadir.Plane, m admin.Maintenance) error {
+		report, err := m.RecoverRollback(ctx, recovery)
+		return c.Show(report, err, func() error { return printRecovered(c.Stdout, report) })
+	})
+}
+
+func printRecovered(out *command.Text, r *restore.Report) error {
+	w, flush := out.Buffered()
+	line := func(subject, format string, args ...any) {
+		w.Printf("%-12s %s\n", subject, fmt.Sprintf(format, args...))
+	}
+	line("backup", "the state that the store returned to; the lost audit log reached at least entry %d", r.LostEntry)
+	printLosses(r, line)
+	if r.Replayed != nil && r.Replayed.Until.Seq < r.LostEntry {
+		line("incomplete", "the log ends before entry %d, so repeat any later removals, locks and rotations", r.LostEntry)
+	}
+	line("next", "users must log in again and run fleet audit verify --reset once")
+	return flush()
+}

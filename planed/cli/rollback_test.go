@@ -1,0 +1,114 @@
+//go:build integration
+
+package cli_test
+
+import (
+	"net/http"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"fleet.example/fleet/core/client/planeclient"
+	"fleet.example/fleet/core/client/receipt"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/secret"
+)
+
+// witness returns a client that keeps its receipt in a file, as fleet does.
+func (p *plane) witness(session secret.Text, file string) *planeclient.Client {
+	p.t.Helper()
+	c, err := planeclient.New(planeclient.Options{URL: p.url, RootsPEM: p.roots, Token: session, Receipts: receipt.Open(file)})
+	if err != nil {
+		p.t.Fatal(err)
+	}
+	return c
+}
+
+func TestRollbackIsNoticedAndReplayed(t *testing.T) {
+	t.Parallel()
+	p := newPlane(t)
+	key, receiptFile := newKey(t), filepath.Join(t.TempDir(), "receipt")
+	if _, err := p.login(key, p.invite); err != nil {
+		t.Fatal(err)
+	}
+	session := p.session(t, key)
+	isReported := func() bool {
+		t.Helper()
+		workstation := p.witness(session, receiptFile)
+		defer workstation.Close()
+		overview, err := workstation.Overview(t.Context())
+		if err != nil {
+			t.Fatal(err)
+		}
+		return overview.Rollback != nil
+	}
+	recoverWith := func(wantExit int, words string, flags ...string) {
+		t.Helper()
+		out, errOut, exit := planed(t, append([]string{"recover-rollback", "--data", p.dir}, flags...)...)
+		if exit != wantExit || !strings.Contains(out+errOut, words) {
+			t.Fatalf("recover-rollback %q: exit %d, want %d and %q:\n%s%s", flags, exit, wantExit, words, out, errOut)
+		}
+	}
+	stolen := p.newBox()
+	stolen.admit(p.client(session), "stolen")
+	backup := filepath.Join(t.TempDir(), "backup.db")
+	if _, errOut, exit := planed(t, "backup", "--data", p.dir, backup); exit != 0 {
+		t.Fatal(errOut)
+	}
+	isReported()
+	p.kill()
+	storeFile := filepath.Join(p.dir, "plane.db")
+	snapshot, err := os.ReadFile(storeFile)
+	if err != nil {
+		t.Fatal(err)
+	}
+	p.start()
+	if isReported() {
+		t.Fatal("a crash counts as a rollback")
+	}
+	recoverWith(fault.Refused, "no unresolved rollback", "--accept-lost-deletions")
+
+	workstation := p.witness(session, receiptFile)
+	if _, err := workstation.Delete(t.Context(), stolen.id); err != nil {
+		t.Fatal(err)
+	}
+	workstation.Close()
+	survivor := p.auditCopy(p.client(session), "audit.jsonl")
+	p.term()
+	if err := os.WriteFile(storeFile, snapshot, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	p.start()
+	for _, name := range []string{"one", "two", "three"} { // the new log outgrows the lost one
+		p.newBox().admit(p.client(session), name)
+	}
+	if !isReported() {
+		t.Fatal("the plane does not notice that it lost the workstation's last change")
+	}
+
+	other := newPlane(t)
+	recoverWith(fault.Refused, "--replay-audit FILE")
+	recoverWith(fault.Refused, "another plane", "--replay-audit", other.auditCopy(other.owner(), "foreign.jsonl"))
+	recoverWith(fault.Refused, "none of the lost entries", "--replay-audit", p.auditCopy(p.client(session), "new.jsonl"))
+	recoverWith(0, "deleted      "+stolen.id, "--replay-audit", survivor)
+	if status, _, _ := stolen.check(running); status != http.StatusGone {
+		t.Errorf("the deleted machine gets status %d, want 410", status)
+	}
+	if _, err := p.client(session).Whoami(t.Context()); fault.CodeOf(err) != wire.CodeLoginRequired {
+		t.Errorf("the old session must be invalid, got %v", err)
+	}
+	if session = p.session(t, key); isReported() {
+		t.Error("the rollback is still reported after the recovery")
+	}
+
+	p.term()
+	if _, errOut, exit := planed(t, "restore", "--data", p.dir, backup, "--accept-lost-deletions"); exit != 0 {
+		t.Fatal(errOut)
+	}
+	p.start()
+	if session = p.session(t, key); isReported() {
+		t.Error("a finished restore counts as a rollback")
+	}
+}

@@ -1,0 +1,172 @@
+package restore
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"sort"
+	"time"
+
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/planed/audit"
+	"fleet.example/fleet/planed/rollback"
+	"fleet.example/fleet/planed/store"
+)
+
+// Recovery says where Recover finds the lost changes. The zero value selects the logs that the audit sink has set aside.
+type Recovery struct {
+	Log     io.Reader // a copy of the audit log, or nil
+	LogName string    // for errors
+	Accept  bool      // replay nothing
+}
+
+const (
+	// maxLost limits the entries that Recover holds in memory.
+	maxLost = 1_000_000
+	// logPage is how many entries Recover reads between two requests to the store.
+	logPage = 1000
+)
+
+// Recover resolves a rollback of the store, which may be in use. It changes nothing until it has verified the whole log. It
+// clears the rollback last, so it can be repeated after an interruption.
+func Recover(ctx context.Context, st store.Store, from Recovery, now time.Time) (*Report, error) {
+	timeline, err := st.Timeline(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if timeline.Rollback == nil {
+		return nil, fault.New(fault.Refused, wire.CodeConflict, "the plane has no unresolved rollback").
+			WithHint("if you rolled the store back, run fleet overview on a workstation that made a change shortly before, so that the plane notices")
+	}
+	report := &Report{Schema: Schema, LostEntry: timeline.Rollback.LostEntry}
+	if !from.Accept {
+		lost, err := from.lostEntries(ctx, st, timeline.Rollback.Logs)
+		if err != nil {
+			return nil, err
+		}
+		if err := replayInPlace(ctx, st, lost, report, now); err != nil {
+			return nil, err
+		}
+	}
+	voided, err := st.ResolveRollback(ctx, timeline.Epoch, actor, now)
+	if errors.Is(err, store.ErrChanged) {
+		return nil, fault.New(fault.Refused, wire.CodeConflict, "the store was rolled back again").WithHint("run this command again")
+	}
+	report.setVoided(voided)
+	return report, err
+}
+
+// lostEntries returns at least one entry. It reads the preserved logs that are on this host, unless there is a Log.
+func (from Recovery) lostEntries(ctx context.Context, st rollback.Log, preserved []string) ([]wire.AuditEntry, error) {
+	if from.Log != nil {
+		return readLost(ctx, st, from.Log, from.LogName)
+	}
+	var all []wire.AuditEntry
+	seen := map[string]bool{} // replicas on one host have copies of the same entries
+	for _, path := range preserved {
+		file, err := os.Open(path)
+		if errors.Is(err, fs.ErrNotExist) {
+			continue
+		}
+		if err != nil {
+			return nil, fmt.Errorf("cannot read the audit log: %w", err)
+		}
+		lost, err := readLost(ctx, st, file, path)
+		file.Close()
+		if err != nil {
+			return nil, err
+		}
+		for _, e := range lost {
+			if !seen[e.Hash] {
+				seen[e.Hash] = true
+				all = append(all, e)
+			}
+		}
+	}
+	if len(all) == 0 {
+		return nil, fault.New(fault.Refused, wire.CodeNotFound, "this host has no audit log from before the rollback").
+			WithHint("name a copy with --replay-audit FILE; if none survived, use --accept-lost-deletions")
+	}
+	return all, nil
+}
+
+// readLost returns the entries of a log that follow the last entry that it shares with the store.
+func readLost(ctx context.Context, st rollback.Log, log io.Reader, name string) ([]wire.AuditEntry, error) {
+	var storeErr error
+	contains := func(head wire.AuditHead) bool {
+		contained, err := rollback.Contains(ctx, st, head)
+		storeErr = cmp.Or(storeErr, err)
+		return contained
+	}
+	var tail []wire.AuditEntry
+	_, err := audit.ReadCopy(log, func(e wire.AuditEntry) bool {
+		if len(tail) == logPage && contains(audit.Head(tail[logPage-1])) {
+			tail = tail[:0]
+		}
+		tail = append(tail, e)
+		return len(tail) <= maxLost
+	})
+	tail = tail[sort.Search(len(tail), func(i int) bool { return !contains(audit.Head(tail[i])) }):]
+	switch {
+	case err != nil:
+	case len(tail) == 0:
+		err = errors.New("it contains none of the lost entries")
+	case len(tail) > maxLost-logPage:
+		err = fmt.Errorf("it differs from the store in more than %d entries", maxLost-logPage)
+	case tail[0].Seq == 1 || !contains(wire.AuditHead{Seq: tail[0].Seq - 1, Hash: tail[0].Prev}):
+		err = errors.New("it belongs to another plane, or begins after the first lost entry")
+	}
+	if storeErr != nil {
+		return nil, storeErr
+	}
+	if err != nil {
+		return nil, refuseLog(name, err)
+	}
+	return tail, nil
+}
+
+// overriddenBy maps each action whose replay can widen a right to the later action that it must not undo.
+var overriddenBy = map[string]string{"person.unlock": "person.lock", "person.role": "person.role", "machine.transfer": "machine.transfer"}
+
+// change identifies the audit entries with one action and subject.
+type change struct{ action, subject string }
+
+func replayInPlace(ctx context.Context, st store.Store, lost []wire.AuditEntry, r *Report, now time.Time) error {
+	r.Head = wire.AuditHead{Seq: lost[0].Seq - 1, Hash: lost[0].Prev}
+	later, err := changesAfter(ctx, st, r.Head.Seq)
+	if err != nil {
+		return err
+	}
+	p := newReplay(st, r)
+	for _, e := range lost {
+		if later[change{overriddenBy[e.Action], e.Subject}] {
+			p.not(e, "it would undo a change that was made after the rollback")
+		} else if err := p.apply(ctx, e); err != nil {
+			return fmt.Errorf("cannot replay audit entry %d: %w", e.Seq, err)
+		}
+	}
+	last := lost[len(lost)-1]
+	r.Replayed.Entries = len(lost)
+	r.Replayed.Until = audit.Head(last)
+	r.Replayed.At = new(wire.Time(last.At))
+	return p.finish(ctx, now)
+}
+
+func changesAfter(ctx context.Context, st rollback.Log, seq uint64) (map[change]bool, error) {
+	changes := map[change]bool{}
+	for {
+		page, err := st.Audit(ctx, store.AuditFilter{After: seq, Limit: logPage})
+		for _, e := range page.Entries {
+			changes[change{e.Action, e.Subject}] = true
+			seq = e.Seq
+		}
+		if err != nil || len(page.Entries) < logPage {
+			return changes, err
+		}
+	}
+}

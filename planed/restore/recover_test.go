@@ -1,0 +1,41 @@
+package restore
+
+import (
+	"path/filepath"
+	"testing"
+	"time"
+
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/planed/machine"
+	"fleet.example/fleet/planed/store"
+	"fleet.example/fleet/planed/store/bolt"
+)
+
+func TestReplayInPlaceDoesNotUndoLaterChanges(t *testing.T) {
+	st, err := bolt.Open(filepath.Join(t.TempDir(), "plane.db"), bolt.Options{Create: true})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer st.Close()
+	now, owner := time.Now(), machine.By{Actor: "local:test", Owner: true}
+	for _, change := range []store.PersonChange{
+		{Name: "zoe", Role: wire.RoleOwner, Access: []store.AccessKey{{Fingerprint: "SHA256:z", Key: "z"}}},
+		{Name: "mo", Role: wire.RoleOperator, Access: []store.AccessKey{{Fingerprint: "SHA256:m", Key: "m"}}},
+		{Name: "mo", Lock: true},
+	} {
+		change.By, change.At = owner, now
+		if _, err := st.ChangePerson(t.Context(), change); err != nil {
+			t.Fatal(err)
+		}
+	}
+	head, _ := st.AuditHead(t.Context())
+	unlock := wire.AuditEntry{Seq: head.Seq, Actor: "person:dana", Action: "person.unlock", Subject: "person:mo"}
+	var report Report
+	if err := replayInPlace(t.Context(), st, []wire.AuditEntry{unlock}, &report, now); err != nil {
+		t.Fatal(err)
+	}
+	persons, _, _ := st.Persons(t.Context(), now)
+	if len(persons) != 2 || persons[0].LockedAt.IsZero() || len(report.Replayed.NotApplied) != 1 {
+		t.Errorf("want mo to stay locked, and the unlock reported as not applied; got %+v and %+v", persons, report.Replayed)
+	}
+}

@@ -1,0 +1,198 @@
+// Package rollback notices that the plane's store has gone back in time, as it does after a snapshot rollback, a failover
+// to a lagging standby, or pg_restore.
+//
+// Witnesses remember a recent head of the audit log: agents, workstations, running replicas and the audit sink. The log is a
+// hash chain, so a store that does not contain such a head has lost changes.
+//
+// # Invariants
+//
+//   - Only the plane's own statements are evidence. Agents and workstations hold a receipt, which is a head with an HMAC.
+//     Presenting one needs no credential, because the rollback may have removed that credential.
+//   - A receipt names only a durable entry, so a crash cannot make it wrong.
+//   - A witness gets a new receipt only after its previous one was judged.
+//   - Each loss is reported once. A restore and a noticed rollback each begin a new store.Timeline.Epoch, and receipts from
+//     earlier epochs are ignored. Rolling back again also rolls back the epoch, so that is noticed too.
+//   - A pruned head counts as contained.
+//
+// # What goes unnoticed
+//
+// The plane cannot notice a rollback until a witness of a lost entry contacts it, and hands out orders until then. Released
+// agents and workstations are not witnesses. Neither is one that rolled back together with the store. A store from before the
+// receipt key was created, or before the last change between a file and PostgreSQL, has another key.
+//
+// The package must not know HTTP or any particular store.
+package rollback
+
+import (
+	"context"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/hashicorp/go-hclog"
+
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/planed/store"
+)
+
+const (
+	// staleAfter is how long the Watch keeps handing out one receipt without reading the store.
+	staleAfter = time.Second
+	// readWithin limits how long a request waits for the Watch.
+	readWithin = 2 * time.Second
+	// maxJudged limits the receipts that the Watch remembers as harmless.
+	maxJudged = 4096
+)
+
+// Log is the audit log of a store.
+type Log interface {
+	Audit(ctx context.Context, f store.AuditFilter) (wire.Audit, error)
+}
+
+// Store is the part of the plane's store that a Watch uses.
+type Store interface {
+	Log
+	AuditHead(ctx context.Context) (wire.AuditHead, error)
+	Timeline(ctx context.Context) (store.Timeline, error)
+	NoteRollback(ctx context.Context, e store.Evidence, now time.Time) (bool, error)
+}
+
+// Contains reports whether the log contains a head, or has pruned it. head.Hash can be a prefix of the hash.
+func Contains(ctx context.Context, log Log, head wire.AuditHead) (bool, error) {
+	if head.Seq == 0 {
+		return true, nil
+	}
+	page, err := log.Audit(ctx, store.AuditFilter{After: head.Seq - 1, Limit: 1})
+	if err != nil || len(page.Entries) == 0 {
+		return false, err
+	}
+	switch e := page.Entries[0]; e.Seq {
+	case head.Seq:
+		return strings.HasPrefix(e.Hash, head.Hash), nil
+	case head.Seq + 1:
+		return strings.HasPrefix(e.Prev, head.Hash), nil
+	}
+	return true, nil
+}
+
+// Watch issues and judges receipts. It is safe for concurrent use.
+type Watch struct {
+	Store Store
+	Key   []byte // the same on all replicas, and across restarts
+	Log   hclog.Logger
+
+	latest atomic.Pointer[issued]
+
+	mu     sync.Mutex
+	judged map[string]bool
+}
+
+// issued is the receipt that the Watch currently hands out.
+type issued struct {
+	receipt
+	text   string
+	readAt time.Time
+}
+
+// Judge records a rollback if the text is an authentic receipt for a lost entry. It ignores any other text. After an error, the
+// witness must keep its receipt.
+func (w *Watch) Judge(ctx context.Context, text, witness string) error {
+	r, ok := parseReceipt(w.Key, text)
+	if !ok || w.wasJudged(text) {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, readWithin)
+	defer cancel()
+	contained, err := w.verify(ctx, r, witness)
+	if err != nil {
+		return err
+	}
+	// Another replica may have issued a newer receipt than this one has. The witness must not trade it for an older one.
+	if old := w.latest.Load(); contained && old != nil && r.head.Seq > old.head.Seq {
+		w.latest.CompareAndSwap(old, &issued{r, text, old.readAt})
+	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.judged == nil || len(w.judged) == maxJudged {
+		w.judged = map[string]bool{}
+	}
+	w.judged[text] = true
+	return nil
+}
+
+func (w *Watch) wasJudged(text string) bool {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.judged[text]
+}
+
+// verify reports whether the store contains the receipt's head, and records a rollback if that is news.
+func (w *Watch) verify(ctx context.Context, r receipt, witness string) (contained bool, err error) {
+	if contained, err = Contains(ctx, w.Store, r.head); contained || err != nil {
+		return contained, err
+	}
+	timeline, err := w.Store.Timeline(ctx)
+	if err != nil || r.epoch < timeline.Epoch {
+		return false, err
+	}
+	return false, w.Note(ctx, store.Evidence{Epoch: r.epoch, Entry: r.head.Seq, Witness: witness})
+}
+
+// Note records evidence that needs no authentication.
+func (w *Watch) Note(ctx context.Context, e store.Evidence) error {
+	noted, err := w.Store.NoteRollback(ctx, e, time.Now())
+	if noted {
+		w.Log.Error("the store has lost entries; holding older orders until planed recover-rollback runs", "entry", e.Entry, "witness", e.Witness)
+	}
+	return err
+}
+
+// VerifyOwn judges the latest receipt that this process has issued.
+func (w *Watch) VerifyOwn(ctx context.Context) error {
+	own := w.latest.Load()
+	if own == nil {
+		return nil
+	}
+	_, err := w.verify(ctx, own.receipt, "replica")
+	return err
+}
+
+// Receipt returns a receipt that is at most about a second old.
+func (w *Watch) Receipt(ctx context.Context) (string, error) {
+	old := w.latest.Load()
+	if old == nil {
+		return w.Refresh(ctx)
+	}
+	// Renewing readAt first lets only one of many concurrent requests read the store.
+	if time.Since(old.readAt) < staleAfter || !w.latest.CompareAndSwap(old, &issued{old.receipt, old.text, time.Now()}) {
+		return old.text, nil
+	}
+	return w.Refresh(ctx)
+}
+
+// Refresh returns a receipt for the current head, after judging the previous one.
+func (w *Watch) Refresh(ctx context.Context) (string, error) {
+	ctx, cancel := context.WithTimeout(ctx, readWithin)
+	defer cancel()
+	old := w.latest.Load()
+	// Read the epoch first. A later epoch with an earlier head would report a loss that was already acknowledged.
+	timeline, err := w.Store.Timeline(ctx)
+	if err != nil {
+		return "", err
+	}
+	head, err := w.Store.AuditHead(ctx)
+	if err != nil {
+		return "", err
+	}
+	next := &issued{receipt: receipt{timeline.Epoch, head}, readAt: time.Now()}
+	next.text = next.encode(w.Key)
+	if old != nil && old.text != next.text {
+		if _, err := w.verify(ctx, old.receipt, "replica"); err != nil {
+			return "", err
+		}
+	}
+	// If this fails, the other goroutine's receipt stays until it is judged.
+	w.latest.CompareAndSwap(old, next)
+	return next.text, nil
+}

@@ -1,0 +1,116 @@
+package rollback
+
+import (
+	"context"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/hashicorp/go-hclog"
+
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/planed/audit"
+	"fleet.example/fleet/planed/store"
+)
+
+var testKey = []byte("key")
+
+// fakeStore is an audit log with a timeline.
+type fakeStore struct {
+	entries []wire.AuditEntry
+	epoch   int64
+	noted   int
+	err     error
+}
+
+// logOf returns a log with one entry for each letter.
+func logOf(letters string) (entries []wire.AuditEntry) {
+	head := audit.Genesis
+	for _, letter := range letters {
+		entries = append(entries, audit.Link(head, audit.Event{Action: string(letter)}))
+		head = audit.Head(entries[len(entries)-1])
+	}
+	return entries
+}
+
+func (s *fakeStore) Audit(_ context.Context, f store.AuditFilter) (wire.Audit, error) {
+	return wire.Audit{Entries: slices.DeleteFunc(slices.Clone(s.entries), func(e wire.AuditEntry) bool { return e.Seq <= f.After })}, s.err
+}
+
+func (s *fakeStore) AuditHead(context.Context) (wire.AuditHead, error) {
+	return audit.Head(s.entries[len(s.entries)-1]), s.err
+}
+
+func (s *fakeStore) Timeline(context.Context) (store.Timeline, error) {
+	return store.Timeline{Epoch: s.epoch}, s.err
+}
+
+func (s *fakeStore) NoteRollback(_ context.Context, e store.Evidence, _ time.Time) (bool, error) {
+	s.noted++
+	s.epoch = e.Epoch + 1
+	return true, nil
+}
+
+func watchOf(s *fakeStore) *Watch { return &Watch{Store: s, Key: testKey, Log: hclog.NewNullLogger()} }
+
+func TestOnlyAuthenticReceiptForLostEntryIsEvidence(t *testing.T) {
+	issued, err := watchOf(&fakeStore{entries: logOf("abc"), epoch: 5}).Receipt(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
+	forged := receipt{5, wire.AuditHead{Seq: 99}}.encode([]byte("another key"))
+	for name, c := range map[string]struct {
+		store   fakeStore
+		receipt string
+		alarms  int
+	}{
+		"unchanged":                    {fakeStore{entries: logOf("abc"), epoch: 5}, issued, 0},
+		"grown":                        {fakeStore{entries: logOf("abcde"), epoch: 5}, issued, 0},
+		"pruned up to the head":        {fakeStore{entries: logOf("abcde")[3:], epoch: 5}, issued, 0},
+		"pruned beyond the head":       {fakeStore{entries: logOf("abcde")[4:], epoch: 5}, issued, 0},
+		"restored":                     {fakeStore{entries: logOf("ax"), epoch: 6}, issued, 0},
+		"forged":                       {fakeStore{entries: logOf("abc"), epoch: 5}, forged, 0},
+		"no receipt":                   {fakeStore{entries: logOf("abc"), epoch: 5}, wire.NoReceipt, 0},
+		"rolled back":                  {fakeStore{entries: logOf("ab"), epoch: 5}, issued, 1},
+		"rolled back and grown":        {fakeStore{entries: logOf("abxyz"), epoch: 5}, issued, 1},
+		"rolled back and pruned":       {fakeStore{entries: logOf("abxyz")[3:], epoch: 5}, issued, 1},
+		"rolled back before a restore": {fakeStore{entries: logOf("a")}, issued, 1},
+	} {
+		for range 2 { // on two replicas
+			if err := watchOf(&c.store).Judge(t.Context(), c.receipt, "client"); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if c.store.noted != c.alarms {
+			t.Errorf("%s: %d alarms, want %d", name, c.store.noted, c.alarms)
+		}
+	}
+}
+
+func TestReplicaKeepsItsEvidenceThroughOutage(t *testing.T) {
+	s := &fakeStore{entries: logOf("abc")}
+	w := watchOf(s)
+	issued, _ := w.Refresh(t.Context())
+	s.err = store.ErrStorage
+	if _, err := w.Refresh(t.Context()); err == nil || w.Judge(t.Context(), issued, "client") == nil {
+		t.Error("want errors while the store is down, so that witnesses keep their receipts")
+	}
+	s.err, s.entries = nil, logOf("abxy")
+	for range 3 {
+		w.Refresh(t.Context())
+	}
+	if s.noted != 1 {
+		t.Errorf("%d alarms after the failover, want 1", s.noted)
+	}
+}
+
+func FuzzParseReceipt(f *testing.F) {
+	f.Add(receipt{1, audit.Genesis}.encode(testKey))
+	f.Add(strings.Repeat("\n", wire.ReceiptLen))
+	f.Fuzz(func(t *testing.T, text string) {
+		if r, ok := parseReceipt(testKey, text); ok && r.encode(testKey) != text {
+			t.Errorf("accepted %q, which the plane would not issue", text)
+		}
+	})
+}

@@ -1,0 +1,75 @@
+package server
+
+import (
+	"context"
+	"errors"
+	"io/fs"
+	"path/filepath"
+
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/durable"
+	"fleet.example/fleet/planed/audit"
+	"fleet.example/fleet/planed/restore"
+	"fleet.example/fleet/planed/rollback"
+	"fleet.example/fleet/planed/store"
+)
+
+// openSink compares the audit sink with the store before the plane serves, so that a rollback holds orders from the start.
+func (s *Server) openSink() error {
+	path, ctx := s.opts.AuditSink, context.Background()
+	if path == "" {
+		return nil
+	}
+	head, err := s.store.AuditHead(ctx)
+	if err != nil {
+		return err
+	}
+	if s.sink, err = audit.OpenSink(path, head); err != nil {
+		return err
+	}
+	last := s.sink.Last()
+	if last.Hash == "" {
+		return nil
+	}
+	next, err := s.store.Audit(ctx, store.AuditFilter{After: last.Seq, Limit: 1})
+	if err != nil {
+		return err
+	}
+	if len(next.Entries) == 1 && next.Entries[0].Seq > last.Seq+1 {
+		return fault.New(fault.Refused, "audit_truncated", "audit entries %d to %d were removed before they were copied to %s", last.Seq+1, next.Entries[0].Seq-1, path).
+			WithHint("append the missing entries to %[1]s from a file that planed audit export wrote earlier, or move %[1]s away so that planed starts a new copy", path)
+	}
+	contained, err := rollback.Contains(ctx, s.store, audit.Head(last))
+	if err == nil && !contained {
+		s.sink.StartOver(ctx, auditSource{s}, head) // after an error, Sink.Run tries again and reports it
+	}
+	return err
+}
+
+// auditSource provides the audit log of the store to a sink.
+type auditSource struct{ *Server }
+
+func (a auditSource) After(ctx context.Context, seq uint64) (wire.Audit, <-chan struct{}, error) {
+	changed := a.store.AuditChanged() // subscribe before reading, so that no new entry is missed
+	doc, err := a.store.Audit(ctx, store.AuditFilter{After: seq, Limit: 200})
+	return doc, changed, err
+}
+
+// SetAside records the evidence before it renames the file, so that a crash loses neither. An entry's time serves as its
+// epoch, so a file from before a restore raises no alarm.
+func (a auditSource) SetAside(ctx context.Context, last wire.AuditEntry) error {
+	path, err := filepath.Abs(a.opts.AuditSink)
+	if err != nil {
+		return err
+	}
+	aside := restore.FreeName(path + ".before-restore")
+	if err := a.watch.Note(ctx, store.Evidence{Epoch: last.At.UnixMilli(), Entry: last.Seq, Witness: "audit sink", Log: aside}); err != nil {
+		return err
+	}
+	if err := durable.Rename(path, aside); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	a.opts.Log.Warn("the audit sink contains entries that the store does not; starting a new copy", "previous", aside)
+	return nil
+}
