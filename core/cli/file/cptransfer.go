@@ -42,7 +42,7 @@ type transfer struct {
 	display   *copyProgress
 	mark      copyMark
 	resumes   bool // an earlier command has left this copy unfinished
-	// hidesProblems says that the caller reports the problems.
+	// hidesProblems stops the transfer from printing problems, because the caller reports them.
 	hidesProblems bool
 
 	mu       sync.Mutex
@@ -144,7 +144,7 @@ func permanentError(err error) error {
 	return nil
 }
 
-// upload tries once to copy from this computer to a machine.
+// upload tries once to copy from this workstation to a machine.
 func (t *transfer) upload(ctx context.Context, again bool) (agentclient.CopyOutcome, error) {
 	source, err := filecopy.OpenSource(filecopy.Local{}, t.src.path, t.recursive)
 	if err != nil {
@@ -157,7 +157,8 @@ func (t *transfer) upload(ctx context.Context, again bool) (agentclient.CopyOutc
 	return upload.Run(ctx, t.dst.agent.Client)
 }
 
-// begin records where the copy goes, for later attempts and commands. It must precede the first write.
+// begin records whether the copy goes into DST or becomes DST, so that retries and reruns write to the same place. Call
+// it before the first write.
 func (t *transfer) begin(placement string) {
 	t.dst.placement = placement
 	if err := t.mark.write(placement); err != nil {
@@ -165,7 +166,7 @@ func (t *transfer) begin(placement string) {
 	}
 }
 
-// download tries once to copy from a machine to this computer.
+// download tries once to copy from a machine to this workstation.
 func (t *transfer) download(ctx context.Context, again bool) (agentclient.CopyOutcome, error) {
 	destination, err := filecopy.OpenDestination(filecopy.Local{}, t.dst.path, t.src.base(), t.dst.placement)
 	if err != nil {

@@ -107,7 +107,7 @@ func (opts *approveOptions) run(ctx context.Context, e *installenv.Env, c *facto
 	return opts.approveCode(ctx, keyring.Admitter{Client: client, Call: c.Call, Plane: p}, code, labels)
 }
 
-// approveCode approves a machine on which a person has run agentd enroll.
+// approveCode approves a machine on which a user has run agentd enroll.
 func (opts *approveOptions) approveCode(ctx context.Context, plane keyring.Admitter, code join.Code, labels map[string]string) error {
 	c, p := plane.Call, plane.Plane
 	waits, err := plane.LookAtCode(ctx, code.Short)
@@ -150,7 +150,7 @@ func (opts *approveOptions) approveCode(ctx context.Context, plane keyring.Admit
 		}
 		shared.keepAddress(c, p, did.Machine, n.name)
 		err = cmp.Or(err, p.Admissions().EndApproval(code.Short))
-		// If no name was given, the machine will suggest its host name in its first check.
+		// If no name was given, the machine will suggest its host name in its first check-in.
 		m := wire.Machine{ID: did.Machine, Name: cmp.Or(did.Name, waits.Report.Host), Owner: did.Owner}
 		old := newReplacer(factory.CallOf(c), p, plane.Client, asker(c, opts.yes, func() {}), &opts.catchUp)
 		err = cmp.Or(old.settle(ctx, m, install.Options{Name: n.name}, c.Notef), err)
@@ -175,7 +175,7 @@ func sendApproval(ctx context.Context, plane keyring.Admitter, req wire.CodeRequ
 	return plane.Approve(ctx, req)
 }
 
-// askToAdmit returns an error unless the person agrees at the prompt.
+// askToAdmit returns an error unless the user agrees at the prompt.
 func askToAdmit(ctx context.Context, c *command.Call, code string, report wire.EnrollReport) error {
 	if !c.Interactive() || c.WantsJSON() {
 		return fault.Usagef("cannot prompt for approval").WithHint("the machine reports: %s; use --yes to approve it", describeReport(report))
@@ -212,7 +212,8 @@ func showWaiting(c *command.Call, w wire.Enrollment) {
 	c.Notef("  requested %s, valid until %s", w.RequestedAt.Local().Format(time.DateTime), w.ExpiresAt.Shown())
 }
 
-// firstCheckWait covers the installation that follows an approval, also on a slow machine.
+// firstCheckWait is how long fleet waits for an approved machine's first check-in. It allows for the installation on a
+// slow machine.
 const firstCheckWait = 2 * time.Minute
 
 func awaitFirstCheck(ctx context.Context, plane keyring.Admitter, m wire.Machine) {

@@ -285,8 +285,8 @@ func (opts *installOptions) installOne(ctx context.Context, e *installenv.Env, c
 	return namesakes.settle(ctx, *doc.Machine, o, c.Notef)
 }
 
-// checkLogout ends an install with the command that keeps its agent running, if fleet could not run that command. This is
-// an error in strict mode, and otherwise a warning.
+// checkLogout reports that the agent will stop when its account logs out, with the command that fixes it. This is an
+// error in strict mode, and otherwise a warning.
 func checkLogout(c *command.Call, doc *wire.Install) error {
 	b := doc.StopsAtLogout
 	if c.Strict && b == nil {

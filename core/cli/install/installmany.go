@@ -257,7 +257,8 @@ func keptWords(m wire.Machine, o install.Options) string {
 	return "; keeps the labels " + strings.Join(kept, ", ") + " (to remove them, use fleet label)"
 }
 
-// noteLeftGroups names the groups that a machine has, and that its inventory no longer gives it. Selectors still find it there.
+// noteLeftGroups reports the machine's group.NAME labels for groups that the inventory no longer puts it in. fleet does
+// not remove them, so selectors would still match it.
 func noteLeftGroups(at *fanout.One, m wire.Machine, o install.Options) {
 	var groups, removals []string
 	for _, key := range slices.Sorted(maps.Keys(m.Labels)) {

@@ -43,7 +43,8 @@ func (n newcomer) describe() string {
 	return n.name + ", in place of " + n.old
 }
 
-// newcomerFor changes nothing. Without "replace", the name must be free. With it, one machine must have the name.
+// newcomerFor checks a new machine's name and works out its labels, without changing anything. Without "replace", the
+// name must be free. With it, exactly one machine must have the name.
 func newcomerFor(ctx context.Context, plane keyring.Admitter, name string, labels map[string]string, replace bool) (newcomer, error) {
 	taken := planeops.Namesakes(ctx, plane.Client, nil, "", name)
 	if replace && len(taken) == 0 {
@@ -89,13 +90,14 @@ func setAside(ctx context.Context, plane keyring.Admitter, name string) (found [
 	return found
 }
 
-// isSetting reports whether a label says how often a machine reports. A replaced machine may still run, so it keeps those.
+// isSetting reports whether a label controls a machine's check-in interval or allowed silence. A replaced machine keeps
+// those labels, because it may still be running.
 func isSetting(key string) bool {
 	return key == naming.IntervalLabel || key == naming.SilenceLabel
 }
 
-// inheritedLabels returns the labels of a machine, without those that describe its hardware. The person's key will sign
-// them, so in a team they never come from the plane (R48).
+// inheritedLabels returns the labels that a replacement takes over from the old machine, omitting those about the old
+// hardware. The user will sign them, so in a team they come from the signed entry and never from the plane (R48).
 func inheritedLabels(p *localstate.Plane, old wire.Machine, name string, notef func(string, ...any)) (map[string]string, error) {
 	known, err := p.Machines().Address(old.ID)
 	if err != nil {
@@ -127,8 +129,9 @@ func inheritedLabels(p *localstate.Plane, old wire.Machine, name string, notef f
 	return labels, nil
 }
 
-// inheritFrozenVersions shows the person what the old machine has reported, because nobody has signed that. It can only choose
-// among the good versions that select the new machine.
+// inheritFrozenVersions makes a replacement stay frozen at the release versions that the old machine reported. Nobody
+// signed that report, so it prints the versions for the user to see. At worst, a false report picks another good
+// version that already selects the new machine.
 func inheritFrozenVersions(labels map[string]string, old wire.Machine, notef func(string, ...any)) {
 	releasestate.NoteFrozenVersions(labels, old.Releases)
 	versions := map[string]string{}
@@ -144,15 +147,17 @@ func inheritFrozenVersions(labels map[string]string, old wire.Machine, notef fun
 	}
 }
 
-// takePlace calls admit, which returns the new ID. It renames the old machine first, because the person may not be allowed
-// to, and gives the name back if admit fails. The old machine loses its labels only after the new one has them.
+// takePlace admits the new machine by calling "admit", which returns its ID, and retires the machine that it replaces.
+//
+// It renames the old machine first, so that a user without permission fails before anything is admitted, and restores
+// the name if "admit" fails. The old machine loses its labels only after the new one has them.
 func (n newcomer) takePlace(ctx context.Context, plane keyring.Admitter, admit func() (string, error)) (string, error) {
 	if n.old == "" {
 		return admit()
 	}
 	aside := asideName(n.name, n.old)
 	_, err := planeops.Rename(ctx, plane.Plane, plane.Client, n.old, aside)
-	if err != nil && fault.Of(err).Exit == fault.NotFound { // somebody has deleted it since an interrupted approval
+	if err != nil && fault.Of(err).Exit == fault.NotFound { // someone has deleted it since an interrupted approval
 		return admit()
 	}
 	if err != nil {
@@ -194,7 +199,7 @@ func (n newcomer) retireOld(ctx context.Context, plane keyring.Admitter) {
 	for _, key := range n.moved {
 		changes = append(changes, key+"-")
 	}
-	err := plane.Plane.Changes().NoteLabels(n.old, req) // the entry decides about releases, so it comes first
+	err := plane.Plane.Changes().NoteLabels(n.old, req) // releases follow the team's entry, so change that first
 	if err == nil {
 		_, err = plane.Label(ctx, n.old, req)
 	}
@@ -212,7 +217,8 @@ func asideName(name, id string) string {
 	return aside
 }
 
-// sendListAndReleases leaves new machines the team's present list, and then the releases that they lack. A failure is only a warning.
+// sendListAndReleases queues orders that give new machines the team's current member list, and then their releases. A
+// failure is only a warning.
 func sendListAndReleases(ctx context.Context, plane keyring.Admitter, catchUp *releasecmd.CatchUp, machines []lookup.Machine) {
 	if len(machines) == 0 {
 		return

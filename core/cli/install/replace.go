@@ -23,7 +23,7 @@ import (
 // question prints the given lines, the last of which is a prompt, and waits for a yes or no answer.
 type question func(ctx context.Context, lines ...string) (bool, error)
 
-// asker returns a function that calls pause() and then prompts the person. It returns nil if the
+// asker returns a function that calls pause() and then prompts the user. It returns nil if the
 // command must not prompt. "yes" is the value of --yes.
 func asker(c *command.Call, yes bool, pause func()) question {
 	if !c.Interactive() || c.WantsJSON() || yes {
@@ -45,9 +45,9 @@ type replacer struct {
 	client *planeclient.Client
 	links  []localstate.Link // read before the install, because the install overwrites the old link
 	ask    question          // nil if fleet must not prompt
-	// moves has the machines that root's agent replaces, by the destination of the install.
+	// moves holds the machines in personal accounts that --sudo --replace is moving to root, keyed by routeName.
 	moves map[string]localstate.Link
-	// beforeDelete records the versions that the old machine has proved.
+	// beforeDelete records which release versions are good, while the old machine's results still exist as evidence.
 	beforeDelete func(context.Context)
 	catchUp      *releasecmd.CatchUp
 }
@@ -59,7 +59,7 @@ func newReplacer(c *factory.Call, p *localstate.Plane, client *planeclient.Clien
 }
 
 // settle resolves name clashes between the new machine m and existing machines. If m appears to be a reinstall
-// of an existing machine, settle deletes the old record with the person's consent. Other clashes only produce a
+// of an existing machine, settle deletes the old record with the user's consent. Other clashes only produce a
 // note.
 func (r replacer) settle(ctx context.Context, m wire.Machine, o install.Options, notef func(string, ...any)) (err error) {
 	for _, old := range planeops.Namesakes(ctx, r.client, r.links, m.ID, m.Name) {
@@ -121,7 +121,8 @@ func (r replacer) precedes(old planeops.Namesake, m wire.Machine, o install.Opti
 	case l.Host == o.Host && slices.Equal(l.SSHArgs, o.SSH.Args()) && l.Scope == m.Agent.Scope:
 		return isOwn || inTeam
 	}
-	// A colleague spells the destination differently, and the server may have a new address. Names in a team are unique.
+	// The destination differs, but a colleague may spell it differently, or the server may have moved. Names are unique
+	// in a team, so the name is enough.
 	return inTeam && takesIdleName
 }
 
