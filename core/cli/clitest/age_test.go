@@ -4,6 +4,7 @@ package clitest
 
 import (
 	"bytes"
+	"crypto/sha256"
 	"encoding/json"
 	"flag"
 	"fmt"
@@ -11,6 +12,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -96,13 +98,46 @@ func TestCommandsDoNotSlowDownWithAge(t *testing.T) {
 	run(30, "release sync")
 }
 
+func TestListingSkipsOldVersionsButNoticesTheirLoss(t *testing.T) { // R53
+	team := newAgedTeam(t, 2)
+	team.age(7, 2, 0)
+	whole := team.fleet("release ls --json")
+	caches, _ := filepath.Glob(team.dir + "/home/.local/state/fleet/teams/*/release-documents/till.json")
+	if len(caches) != 1 {
+		t.Fatalf("want one cache of all documents, found %q", caches)
+	}
+	team.check(os.Remove(caches[0]))
+	if short := team.fleet("release ls --json"); short.out != whole.out || short.DownBytes > whole.DownBytes/3 {
+		t.Errorf("without the old documents, the list should be the same and cheap; it downloads %d of %d bytes:\n%s\nwant:\n%s",
+			short.DownBytes, whole.DownBytes, short.out, whole.out)
+	}
+
+	team.fleet(publishLine("next"))
+	if out := team.fleet("release ls --json").out; !strings.Contains(out, `"next"`) || strings.Contains(out, `"problem"`) {
+		t.Errorf("the list should show the new version, and no problem:\n%s", out)
+	}
+	if _, err := os.Stat(caches[0]); err == nil {
+		t.Error("a new version should not make the list read all documents again")
+	}
+
+	versions := team.onShelf("/version.")
+	slices.SortFunc(versions, func(x, y shelved) int { return strings.Compare(x.label.text("path"), y.label.text("path")) })
+	team.plane.stopDepot()
+	team.check(os.Remove(fmt.Sprintf("%s/depot/shelves/%x", team.dir, sha256.Sum256([]byte(versions[3].label.text("path"))))))
+	team.restartDepot()
+	if out := team.fleet("release ls --json").out; !strings.Contains(out, "release_missing") {
+		t.Errorf("the list should report that the depot lost an old version:\n%s", out)
+	}
+}
+
 // agedTeam is a member, a job and their server.
 type agedTeam struct {
 	testing.TB
-	dir       string
-	plane     *plane
-	depotAddr string
-	distance  badlink.Distance
+	dir          string
+	plane        *plane
+	depotAddr    string
+	depotListens string // the address behind the relay
+	distance     badlink.Distance
 }
 
 func (a *agedTeam) check(err error) {
@@ -176,10 +211,15 @@ func (a *agedTeam) age(days, machines int, roundTrip time.Duration) {
 	}
 	p.addr = behindRelay(p.addr)
 	a.check(p.start(a.Context(), steady))
-	_, stop, err := startDepotAt(behindRelay(a.depotAddr), a.dir+"/depot", a.dir+"/key.pub")
-	a.check(err)
-	p.stopDepot = stop
+	a.depotListens = behindRelay(a.depotAddr)
+	a.restartDepot()
 	a.fleet("wait kiosk-0 --for present") // a plane listens before it has opened its store
+}
+
+func (a *agedTeam) restartDepot() {
+	_, stop, err := startDepotAt(a.depotListens, a.dir+"/depot", a.dir+"/key.pub")
+	a.check(err)
+	a.plane.stopDepot = stop
 }
 
 type agedResult struct {

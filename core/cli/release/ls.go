@@ -7,7 +7,9 @@ import (
 	"slices"
 	"strconv"
 
+	"fleet.example/fleet/core/cli/support/batchcmd"
 	"fleet.example/fleet/core/cli/support/factory"
+	"fleet.example/fleet/core/cli/support/releasecmd"
 	"fleet.example/fleet/core/cli/support/termtable"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault/remedy"
@@ -16,6 +18,7 @@ import (
 	"fleet.example/fleet/core/remote/reach"
 	"fleet.example/fleet/core/text/phrase"
 	"fleet.example/fleet/core/workstation/advice"
+	"fleet.example/fleet/core/workstation/release"
 	"fleet.example/fleet/core/workstation/release/history"
 	"fleet.example/fleet/core/workstation/release/planner"
 )
@@ -51,7 +54,13 @@ each machine reported.`,
 		Max:   -1,
 		Flags: command.ListFlags(),
 		Run: factory.Run(func(ctx context.Context, c *factory.Call) error {
-			err := withReleases(ctx, c, via, "", c.Args, func(o opened) error { return runLs(ctx, c.Call, o) })
+			err := releasecmd.WithClient(c, via, "", func(client *batchcmd.Client) error {
+				book, err := release.OpenToList(ctx, client.Batches, c.Args...)
+				if err != nil {
+					return err
+				}
+				return runLs(ctx, c.Call, opened{client, book})
+			})
 			if lacksTeam(c, err) {
 				return listReported(ctx, c)
 			}

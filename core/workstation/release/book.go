@@ -40,6 +40,18 @@ func checkSetUp(client *batch.Client) error {
 
 // Open reads the releases with these names, which need not exist, or all of the team if there are no names.
 func Open(ctx context.Context, client *batch.Client, names ...string) (*Book, error) {
+	return open(ctx, client, (*storage.Shelf).Read, names)
+}
+
+// OpenToList is like Open, but stays fast if nobody prunes a release. The caller must not sign or store anything.
+func OpenToList(ctx context.Context, client *batch.Client, names ...string) (*Book, error) {
+	return open(ctx, client, (*storage.Shelf).ReadForListing, names)
+}
+
+// reader is a method of storage.Shelf that reads releases.
+type reader func(*storage.Shelf, context.Context, []string) ([]*history.Release, error)
+
+func open(ctx context.Context, client *batch.Client, read reader, names []string) (*Book, error) {
 	if err := checkSetUp(client); err != nil {
 		return nil, err
 	}
@@ -48,19 +60,19 @@ func Open(ctx context.Context, client *batch.Client, names ...string) (*Book, er
 			return nil, fault.Usagef("%q: %w", name, err)
 		}
 	}
-	return openOn(ctx, storage.NewShelf(client), names)
+	return openOn(ctx, storage.NewShelf(client), read, names)
 }
 
 // reopen reads one release again. It asks the plane and lists the depot as Open does, but has the documents in memory.
 func (b *Book) reopen(ctx context.Context, name string) (*Book, error) {
 	s := storage.NewShelf(b.client)
 	s.Memory = b.shelf.Memory
-	return openOn(ctx, s, []string{name})
+	return openOn(ctx, s, (*storage.Shelf).Read, []string{name})
 }
 
-func openOn(ctx context.Context, s *storage.Shelf, names []string) (*Book, error) {
+func openOn(ctx context.Context, s *storage.Shelf, read reader, names []string) (*Book, error) {
 	client := s.Client
-	releases, err := storage.ReadReleases(ctx, client, s, names)
+	releases, err := read(s, ctx, names)
 	if err != nil {
 		return nil, err
 	}
@@ -70,16 +82,21 @@ func openOn(ctx context.Context, s *storage.Shelf, names []string) (*Book, error
 
 // OpenIfAny is like Open, but returns nil if the person has no releases. It then asks the plane nothing.
 func OpenIfAny(ctx context.Context, client *batch.Client) (*Book, error) {
-	if checkSetUp(client) != nil {
+	if !mayHaveReleases(ctx, client) {
 		return nil, nil
 	}
-	if known, _, _ := storage.ReadNumbers(client); len(known) == 0 {
-		items, _ := storage.NewShelf(client).Store.List(ctx, history.ShelfPrefix) // without known releases, ignore a depot that is down or too old
-		if len(items) == 0 {
-			return nil, nil
-		}
-	}
 	return Open(ctx, client)
+}
+
+func mayHaveReleases(ctx context.Context, client *batch.Client) bool {
+	if checkSetUp(client) != nil {
+		return false
+	}
+	if known, _, _ := storage.ReadNumbers(client); len(known) > 0 {
+		return true
+	}
+	items, _ := storage.NewShelf(client).Store.List(ctx, history.ShelfPrefix) // without known releases, ignore a depot that is down or too old
+	return len(items) > 0
 }
 
 // depotUsage asks the depot once for all releases. It asks again while the depot is crowded, because pruning can end that.

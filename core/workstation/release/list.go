@@ -11,7 +11,10 @@ import (
 
 // ListIfAny is Book.Diagnose for all releases. It returns nothing if the person has no releases or may not read them.
 func ListIfAny(ctx context.Context, client *batch.Client) (list []planner.Summary, err error) {
-	b, err := OpenIfAny(ctx, client)
+	if !mayHaveReleases(ctx, client) {
+		return nil, nil
+	}
+	b, err := OpenToList(ctx, client)
 	if b != nil {
 		list, err = b.Diagnose(ctx)
 	}

@@ -51,7 +51,7 @@ type Memory struct {
 }
 
 func newMemory(client *batch.Client) Memory {
-	known, _, _ := ReadNumbers(client) // ReadReleases reports the error
+	known, _, _ := ReadNumbers(client) // Shelf.Read reports the error
 	return Memory{
 		cached:     map[string]documentCache{},
 		versions:   map[history.Object]history.SignedDoc[history.VersionDoc]{},
@@ -164,27 +164,42 @@ func (s *Shelf) loadCache(release string) documentCache {
 }
 
 func readCache(path string, limit int64) (cache documentCache) {
-	if info, err := os.Stat(path); err != nil || info.Size() > limit {
-		return nil
-	}
-	text, err := os.ReadFile(path)
-	if err != nil || json.Unmarshal(text, &cache) != nil {
+	if !readJSON(path, limit, &cache) {
 		return nil
 	}
 	return cache
 }
 
-// saveCache needs no lock, because the file of any command is valid.
+// readJSON reports whether a file exists, is valid, and has at most "limit" bytes.
+func readJSON[T documentCache | excerpt](path string, limit int64, into *T) bool {
+	if info, err := os.Stat(path); err != nil || info.Size() > limit {
+		return false
+	}
+	text, err := os.ReadFile(path)
+	return err == nil && json.Unmarshal(text, into) == nil
+}
+
+// saveCache stores the documents in the file that they were read from.
 func (s *Shelf) saveCache(release string) {
-	path, err := cachePath(s.Client, release)
+	if e := s.excerpts[release]; e != nil {
+		e.Documents = s.cached[release]
+		saveJSON(s.Client, release+excerptSuffix, e)
+		return
+	}
+	saveJSON(s.Client, release, s.cached[release])
+}
+
+// saveJSON needs no lock, because the file of any command is valid.
+func saveJSON[T documentCache | *excerpt](client *batch.Client, name string, value T) {
+	path, err := cachePath(client, name)
 	if err == nil {
 		err = os.MkdirAll(filepath.Dir(path), 0o700)
 	}
 	if err == nil {
-		text, _ := json.Marshal(s.cached[release]) // after a failure, the empty file counts as damaged
+		text, _ := json.Marshal(value) // after a failure, the empty file counts as damaged
 		err = durable.WriteFile(path, text, 0o600)
 	}
 	if err != nil {
-		s.Client.Progress.Verbosef("cannot cache the documents of %s: %v", release, err)
+		client.Progress.Verbosef("cannot cache the documents of %s: %v", name, err)
 	}
 }

@@ -15,8 +15,9 @@ import (
 	"fleet.example/fleet/core/workstation/release/history"
 )
 
-// ReadReleases reads the plane first and the depot second (invariant 4). Without names, it reads all releases.
-func ReadReleases(ctx context.Context, client *batch.Client, s *Shelf, names []string) ([]*history.Release, error) {
+// Read reads the plane first and the depot second (invariant 4). Without names, it reads all releases.
+func (s *Shelf) Read(ctx context.Context, names []string) ([]*history.Release, error) {
+	client := s.Client
 	accepted, err := client.Plane.Lists().InForce()
 	if err != nil {
 		return nil, err
@@ -56,6 +57,7 @@ func ReadReleases(ctx context.Context, client *batch.Client, s *Shelf, names []s
 		r.LeftFailing = report.LeftFailing[name]
 		r.Absent = absent
 		r.AddObjects(objects)
+		s.applyExcerpt(r)
 		releases = append(releases, r)
 	}
 	if err := s.fetch(ctx, releases); err != nil {
@@ -63,7 +65,7 @@ func ReadReleases(ctx context.Context, client *batch.Client, s *Shelf, names []s
 	}
 	for _, r := range releases {
 		s.openVersions(r)
-		r.Gaps = r.FindGaps(seen, report)
+		r.Gaps = slices.DeleteFunc(r.FindGaps(seen, report), s.excerpts[r.Name].explains)
 	}
 	if err := judgeReleases(ctx, s, releases); err != nil {
 		return nil, err

@@ -32,6 +32,8 @@ type Shelf struct {
 	Client *batch.Client
 
 	listing map[string]depot.ShelfItem // from the last call of list
+	// excerpts has the excerpts in use, by release. It is nil if the command reads all documents.
+	excerpts map[string]*excerpt
 	Memory
 
 	noKeyWarning sync.Once

@@ -1,0 +1,169 @@
+package storage
+
+import (
+	"context"
+	"crypto/sha256"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"os"
+	"slices"
+	"strings"
+
+	"fleet.example/fleet/core/protocol/releasestate"
+	"fleet.example/fleet/core/workstation/release/history"
+)
+
+// Only a member's signature can prune a release, so a job's builds pile up while members only look. A command that only lists
+// releases therefore prunes its own view: after it has verified all documents, it remembers which of them pruning would keep, and
+// the next listing opens only those and the newer ones.
+//
+// The invariant: an excerpt skips only documents that this workstation has verified and found unneeded, and only while
+//
+//   - the depot lists exactly the same objects for them, so that a lost or late document still shows;
+//   - the team's keys and machines are unchanged;
+//   - the good versions that make them unneeded are still good and not held;
+//   - no machine has or awaits one of them.
+//
+// Otherwise the command reads everything again. Commands that sign never use an excerpt.
+
+// excerptSuffix follows the release's name in the name of an excerpt's file. No release name contains a dot.
+const excerptSuffix = ".excerpt"
+
+// excerpt is what a listing needs of a long release.
+type excerpt struct {
+	Head      int64         `json:"head"`    // the excerpt skips the revisions up to this number,
+	Kept      []int64       `json:"kept"`    // except for these
+	Missing   []int64       `json:"missing"` // the result of missingNumbers for the whole release
+	Digest    string        `json:"digest"`  // see Shelf.digestFor
+	Usable    []int64       `json:"usable"`  // the kept revisions that were good and not held
+	Documents documentCache `json:"documents"`
+
+	skipped []history.Object
+}
+
+func (e *excerpt) skips(o history.Object) bool {
+	isDocument := o.Kind == history.KindVersion || o.Kind == history.KindVerdict
+	return isDocument && o.Number <= e.Head && !slices.Contains(e.Kept, o.Number)
+}
+
+func isUsable(r *history.Release, v *history.Revision) bool {
+	return v != nil && history.IsGood(v) && r.CheckNotHeld(v) == nil
+}
+
+// missingNumbers returns the numbers that machines have or await, and for which the release has no revision.
+func missingNumbers(r *history.Release) (numbers []int64) {
+	for _, m := range r.Machines {
+		has := m.Installed(r.Name)
+		numbers = append(numbers, has.Number, has.Entry)
+		for _, o := range m.Report.Orders {
+			if history.IsOrderOf(o, r.Name) && releasestate.IsOpen(&o) {
+				numbers = append(numbers, o.Release.Number)
+			}
+		}
+	}
+	slices.Sort(numbers)
+	return slices.DeleteFunc(slices.Compact(numbers), func(number int64) bool { return number == 0 || r.Revision(number) != nil })
+}
+
+// fits reports whether a release that was read with the excerpt can do without the skipped revisions.
+func (e *excerpt) fits(r *history.Release) bool {
+	needsMore := slices.ContainsFunc(missingNumbers(r), func(number int64) bool { return !slices.Contains(e.Missing, number) })
+	lostGood := slices.ContainsFunc(e.Usable, func(number int64) bool { return !isUsable(r, r.Revision(number)) })
+	return len(r.Gaps) == 0 && !needsMore && !lostGood
+}
+
+// explains reports whether a gap is only a revision that the excerpt skips. e can be nil.
+func (e *excerpt) explains(gap history.Gap) bool {
+	return e != nil && slices.ContainsFunc(e.skipped, func(o history.Object) bool { return o.Kind == history.KindVersion && o.Number == gap.Number })
+}
+
+// digestFor identifies the team's state, and the listing of the objects that an excerpt skips.
+func (s *Shelf) digestFor(r *history.Release, skipped []history.Object) string {
+	h := sha256.New()
+	keys, _ := json.Marshal(r.Rights.Keys) // cannot fail
+	fmt.Fprintln(h, s.Team.Chain.Pin, s.Team.Revision, string(keys))
+	for _, o := range skipped {
+		item := s.listing[o.Name]
+		fmt.Fprintln(h, o.Name, item.Size, item.At.UnixNano())
+	}
+	return fmt.Sprintf("%x", h.Sum(nil))
+}
+
+// ReadForListing is Shelf.Read for a command that signs nothing. The releases may omit revisions that pruning would remove.
+func (s *Shelf) ReadForListing(ctx context.Context, names []string) ([]*history.Release, error) {
+	s.excerpts = map[string]*excerpt{}
+	releases, err := s.Read(ctx, names)
+	isMisfit := func(r *history.Release) bool { return s.excerpts[r.Name] != nil && !s.excerpts[r.Name].fits(r) }
+	if err == nil && slices.ContainsFunc(releases, isMisfit) {
+		for _, r := range releases {
+			if isMisfit(r) {
+				s.removeExcerpt(r.Name)
+			}
+		}
+		s.excerpts = nil
+		s.Memory = newMemory(s.Client)
+		releases, err = s.Read(ctx, names)
+	}
+	for _, r := range releases {
+		s.updateExcerpt(r)
+	}
+	return releases, err
+}
+
+// applyExcerpt takes the objects that a valid excerpt skips out of a release that is about to be read.
+func (s *Shelf) applyExcerpt(r *history.Release) {
+	if s.excerpts == nil {
+		return
+	}
+	e := new(excerpt)
+	path, err := cachePath(s.Client, r.Name+excerptSuffix)
+	if err != nil || !readJSON(path, maxCacheBytes, e) {
+		return
+	}
+	e.skipped = slices.DeleteFunc(slices.Clone(r.Objects), func(o history.Object) bool { return !e.skips(o) })
+	if e.Digest != s.digestFor(r, e.skipped) {
+		s.removeExcerpt(r.Name)
+		return
+	}
+	r.Objects = slices.DeleteFunc(r.Objects, e.skips)
+	s.cached[r.Name] = e.Documents
+	s.excerpts[r.Name] = e
+}
+
+// updateExcerpt stores a new excerpt if a member would prune the release now.
+func (s *Shelf) updateExcerpt(r *history.Release) {
+	isUnreadable := func(v *history.Revision) bool { return v.Content == nil }
+	if !r.HasOldDocuments() || len(r.Gaps) > 0 || slices.ContainsFunc(r.Revisions, isUnreadable) {
+		return
+	}
+	stays, allowed := r.PlanPruning(history.MostGood, true)
+	if !allowed || !stays.NeedsIndex {
+		return
+	}
+	e := &excerpt{Head: r.Head(), Missing: missingNumbers(r), Documents: maps.Clone(s.cached[r.Name])}
+	for _, v := range stays.Documents {
+		e.Kept = append(e.Kept, v.Number)
+		if isUsable(r, v) {
+			e.Usable = append(e.Usable, v.Number)
+		}
+	}
+	if earlier := s.excerpts[r.Name]; earlier != nil {
+		e.skipped = slices.Clone(earlier.skipped)
+	}
+	for _, o := range r.Objects {
+		if e.skips(o) {
+			e.skipped = append(e.skipped, o)
+			delete(e.Documents, o.Name)
+		}
+	}
+	slices.SortFunc(e.skipped, func(a, b history.Object) int { return strings.Compare(a.Name, b.Name) }) // as in a listing
+	e.Digest = s.digestFor(r, e.skipped)
+	saveJSON(s.Client, r.Name+excerptSuffix, e)
+}
+
+func (s *Shelf) removeExcerpt(release string) {
+	if path, err := cachePath(s.Client, release+excerptSuffix); err == nil {
+		os.Remove(path) // an excerpt that stays is rejected again
+	}
+}
