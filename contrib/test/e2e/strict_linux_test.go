@@ -81,7 +81,7 @@ func TestStrictModeOnHost(t *testing.T) {
 	t.Run("a time limit exits 8", func(t *testing.T) {
 		w.fails(8, "--timeout", "exec", "box", "--timeout", "1s", "--", "sleep", "600")
 		w.fails(8, "--timeout", "exec", "--all", "--timeout", "1s", "--", "sleep", "600")
-		r := w.runScript("truncate -s 20G big; fleet cp big box: --timeout 50ms")
+		r := w.runScript("head -c 128M /dev/urandom >big; fleet cp big box: --timeout 50ms")
 		if r.exit != 8 || !strings.Contains(r.err, "did not finish within") {
 			t.Errorf("want a timeout, got %s", r)
 		}
