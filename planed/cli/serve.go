@@ -24,6 +24,7 @@ import (
 	"fleet.example/fleet/planed/checkinterval"
 	"fleet.example/fleet/planed/datadir"
 	"fleet.example/fleet/planed/machine"
+	"fleet.example/fleet/planed/notify"
 	"fleet.example/fleet/planed/server"
 	"fleet.example/fleet/planed/setup"
 )
@@ -49,6 +50,7 @@ type serveOptions struct {
 	requireTouch           bool
 	auditSink              string
 	notify                 string
+	notifyGroup            bool
 	logLevel               string
 	logJSON                bool
 	testFloor              time.Duration
@@ -57,6 +59,7 @@ type serveOptions struct {
 	// These are true if the flag of that name is set.
 	checkIntervalSet   bool
 	checkRateSet       bool
+	notifyGroupSet     bool
 	mtlsURLSet         bool
 	certificateLifeSet bool
 }
@@ -91,6 +94,7 @@ func (opts *serveOptions) flags() command.Flags {
 		command.Strings(&opts.listen, "listen", "listen on `ADDR` (default: all addresses, port of the URL); can be given several times"),
 		command.String(&opts.auditSink, "audit-sink", "", "copy the audit log to `FILE`, to standard output if the value is -, or to the system log if it is syslog"),
 		command.String(&opts.notify, "notify", "", "run `PROGRAM` with a JSON document on standard input when something needs attention"),
+		command.Bool(&opts.notifyGroup, "notify-group", "send one notification for all machines with the same cause (default: on for mail, chats and new planes)").SetAnywhere(&opts.notifyGroupSet),
 		command.Bool(&opts.requireTouch, "require-touch", "require a touch of a security key to admit and approve machines"),
 		command.String(&opts.logLevel, "log-level", "info", "debug, info, warn or error"),
 		command.Bool(&opts.logJSON, "log-json", "write the log as JSON Lines"),
@@ -205,6 +209,10 @@ func serverOptions(c *command.Call, opts serveOptions, version string) (*server.
 	o.Log = hclog.New(&hclog.LoggerOptions{Name: "planed", Level: level, Output: c.Stderr.Lines(), JSONFormat: opts.logJSON, DisableTime: underJournal(c)})
 	if o.Plane, err = datadir.Open(dir); err != nil {
 		return nil, err
+	}
+	o.NotifyGroup = opts.notifyGroup
+	if !opts.notifyGroupSet {
+		o.NotifyGroup = o.Plane.NotifyGroup || notify.Program(o.Notify).ReachesPeople(c.Getenv)
 	}
 	if o.MTLSURL, err = mtlsURL(opts.mtlsURL, o.Plane); err != nil {
 		return nil, err

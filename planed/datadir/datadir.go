@@ -69,6 +69,9 @@ type Plane struct {
 	TrustDomain string `json:"trust_domain,omitempty"`
 	// Former lists the plane's previous URLs, newest first. Some machines may still use them.
 	Former []string `json:"former,omitempty"`
+	// NotifyGroup is the default of planed serve --notify-group. Planes that released versions created do not have it, because
+	// their program may expect one event for each machine.
+	NotifyGroup bool `json:"notify_group,omitempty"`
 }
 
 const schemaPlaneFile = "fleet.plane-file/v1"
@@ -134,7 +137,7 @@ func Init(ctx context.Context, o Options) (Made, error) {
 		return Made{}, err
 	}
 	plane := Plane{Schema: schemaPlaneFile, URL: o.URL, CAPin: ca.Pin(root), Owner: o.Owner, CreatedAt: wire.Time{Time: o.Now},
-		TrustDomain: ca.TrustDomain(o.URL)}
+		TrustDomain: ca.TrustDomain(o.URL), NotifyGroup: true}
 	if err := durable.CreateFile(filepath.Join(o.Dir, FilePlane), indent(plane), 0o600); err != nil {
 		return Made{}, err
 	}

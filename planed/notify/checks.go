@@ -51,30 +51,31 @@ func (n *Notifier) reportChecks(ctx context.Context) error {
 	return nil
 }
 
+// reportChecksOf adds the condition furtherCheck to n.waiting, from where reportMachines sends it.
 func (n *Notifier) reportChecksOf(ctx context.Context, id string, now time.Time) error {
-	s := cmp.Or(n.checkRetries[id], &scheduled{noticed: now})
-	if now.Before(s.due) || n.state.Reported[id]&unhealthy == 0 {
+	if n.state.Reported[id]&unhealthy == 0 {
 		return nil
 	}
-	doc, err := n.about(ctx, id, s)
+	doc, err := n.about(ctx, id, new(scheduled))
 	if doc == nil {
 		return err
 	}
-	known, recorded := n.state.Checks[id] // an older planed has recorded none
+	known := n.state.Checks[id] // nil if an older planed has reported the machine
 	current := failingChecks(&doc.Machine)
-	fresh := slices.DeleteFunc(slices.Sorted(maps.Keys(current)), func(detail string) bool {
+	fresh := maps.Clone(current)
+	maps.DeleteFunc(fresh, func(detail string, _ time.Time) bool {
 		_, reported := known[detail]
 		return reported
 	})
-	if recorded && len(fresh) > 0 {
-		doc.Event = wire.NotifyWarning
-		doc.Summary = cmp.Or(doc.Machine.Name, id) + " has another warning " + wire.CodeHealthFailing + checkNames(fresh)
-		if !n.attempt(ctx, doc, s) {
-			n.checkRetries[id] = s
-			return nil
-		}
+	c := condition{id, furtherCheck}
+	if known != nil && len(fresh) > 0 {
+		s := cmp.Or(n.waiting[c], &scheduled{noticed: now})
+		s.checks = fresh
+		s.detail = fresh.names()
+		n.waiting[c] = s
+		return nil
 	}
-	delete(n.checkRetries, id)
+	delete(n.waiting, c)
 	for detail, passing := range known { // a check that flaps is reported once
 		passing = cmp.Or(passing, now)
 		if _, fails := current[detail]; !fails && now.Sub(passing) < n.settling(unhealthy, false) {
@@ -89,13 +90,13 @@ func (n *Notifier) reportChecksOf(ctx context.Context, id string, now time.Time)
 // plainCheck matches a detail whose name no chat would format. A machine has chosen that name.
 var plainCheck = regexp.MustCompile(`^the health check ((?:release/)?[\w.+=-]{1,100}) `)
 
-// checkNames returns the end of a summary.
-func checkNames(details []string) string {
+// names lists the checks for a summary.
+func (checks knownChecks) names() string {
 	var names []string
-	for _, detail := range details {
+	for _, detail := range slices.Sorted(maps.Keys(checks)) {
 		if found := plainCheck.FindStringSubmatch(detail); found != nil {
 			names = append(names, found[1])
 		}
 	}
-	return strings.TrimSuffix(": "+strings.Join(names, ", "), ": ")
+	return strings.Join(names, ", ")
 }

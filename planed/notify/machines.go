@@ -3,6 +3,7 @@ package notify
 import (
 	"cmp"
 	"context"
+	"maps"
 	"math"
 	"strings"
 	"time"
@@ -24,6 +25,8 @@ const (
 	unhealthy
 	stuck
 	depotBlocked
+	// furtherCheck is never stored: see checks.go.
+	furtherCheck
 )
 
 // kinds maps each kind of trouble to the selection that finds the affected machines. Notifier.stuck has the rest.
@@ -87,6 +90,11 @@ func (n *Notifier) compare(ctx context.Context, now time.Time) error {
 			}
 		}
 	}
+	for c, s := range n.waiting {
+		if c.kind == furtherCheck && current[c.machine]&unhealthy != 0 {
+			waiting[c] = s
+		}
+	}
 	n.waiting = waiting
 	return nil
 }
@@ -96,42 +104,54 @@ func (n *Notifier) reportMachines(ctx context.Context) error {
 	if err := n.compare(ctx, now); err != nil {
 		return err
 	}
-	gathering, err := n.formWaves(ctx, now)
+	groups, err := n.findGroups(ctx, now)
 	if err != nil {
 		return err
 	}
+	for why, g := range groups {
+		switch {
+		case len(g.ripe) == 0, n.waits(why, g, now):
+			delete(groups, why)
+		case n.isOneEvent(why, g):
+			if err := n.queueGroup(ctx, why, g, now); err != nil {
+				return err
+			}
+			delete(groups, why)
+		}
+	}
 	started := time.Now()
 	n.sendOutbox(ctx)
-	for c, s := range n.waiting {
-		if ctx.Err() != nil || time.Since(started) > roundLimit {
-			break
-		}
-		if now.Before(s.due) || (c.kind == absent && gathering[n.begins(c)]) {
-			continue
-		}
-		if err := n.reportOne(ctx, c, s, now); err != nil {
-			return err
+	for why, g := range groups {
+		for _, c := range g.ripe {
+			if ctx.Err() != nil || time.Since(started) > roundLimit || n.destination.isPaused() {
+				return nil
+			}
+			if err := n.reportOne(ctx, c, why, now); err != nil {
+				return err
+			}
 		}
 	}
 	return nil
 }
 
-// reportOne sends the notification about a condition of one machine.
-func (n *Notifier) reportOne(ctx context.Context, c condition, s *scheduled, now time.Time) error {
-	if c.kind == absent { // judge it again, because it may have waited for a wave or for another attempt
-		if err := n.ripen(ctx, c, s, now); err != nil || s.ripe.IsZero() {
-			return err
-		}
+// reportOne sends the notification about a condition of one machine, if it is due.
+func (n *Notifier) reportOne(ctx context.Context, c condition, why cause, now time.Time) error {
+	s := n.waiting[c]
+	if s == nil || now.Before(s.due) {
+		return nil
 	}
-	doc, err := n.about(ctx, c.machine, s)
-	if err != nil {
+	// Judge it again, because it may have waited for a group or for another attempt.
+	if err := n.ripen(ctx, c, s, now); err != nil || s.ripe.IsZero() {
 		return err
 	}
-	if doc == nil || !describe(doc, c.kind, n.begins(c)) || n.attempt(ctx, doc, s) {
-		if doc != nil && c.kind == unhealthy {
-			n.state.Checks[c.machine] = failingChecks(&doc.Machine)
-		}
+	doc, err := n.about(ctx, c.machine, s)
+	if doc == nil {
+		return err
+	}
+	describe(doc, cause{why.kind, why.begins, s.detail})
+	if n.attempt(ctx, doc, s) {
 		n.markReported(c)
+		n.startQuiet(why, now)
 	}
 	return nil
 }
@@ -140,10 +160,17 @@ func (n *Notifier) reportOne(ctx context.Context, c condition, s *scheduled, now
 func (n *Notifier) begins(c condition) bool { return n.state.Reported[c.machine]&c.kind == 0 }
 
 func (n *Notifier) markReported(c condition) {
-	n.state.Reported[c.machine] ^= c.kind
-	if n.state.Reported[c.machine]&unhealthy == 0 {
+	if c.kind != furtherCheck {
+		n.state.Reported[c.machine] ^= c.kind
+	}
+	switch checks := n.waiting[c].checks; {
+	case n.state.Reported[c.machine]&unhealthy == 0:
 		delete(n.state.Checks, c.machine)
-		delete(n.checkRetries, c.machine)
+		delete(n.waiting, condition{c.machine, furtherCheck})
+	case c.kind == unhealthy:
+		n.state.Checks[c.machine] = checks
+	case c.kind == furtherCheck:
+		maps.Copy(n.state.Checks[c.machine], checks)
 	}
 	if n.state.Reported[c.machine] == 0 {
 		delete(n.state.Reported, c.machine)
@@ -152,23 +179,31 @@ func (n *Notifier) markReported(c condition) {
 	n.changed = true
 }
 
-// ripen decides whether an absence or a return is worth reporting, and sets s.ripe accordingly.
+// ripen decides whether a condition is worth reporting, and sets s.ripe and its cause accordingly.
 func (n *Notifier) ripen(ctx context.Context, c condition, s *scheduled, now time.Time) error {
 	row, err := n.row(ctx, c.machine)
 	if err != nil {
 		return err
 	}
-	if row == nil {
+	begins := n.begins(c)
+	endsSilently := !begins && (c.kind == cloned || c.kind == stuck)
+	if row == nil || endsSilently {
 		s.ripe = time.Time{}
 		n.markReported(c)
 		return nil
 	}
 	var wait time.Duration
-	if n.begins(c) {
+	switch m := row.View(n.Policy, n.Store.Epoch(), now); {
+	case c.kind == absent && begins:
 		// Look again from time to time, because the label can change.
 		wait = min(attention.Grace(row, now), n.Policy.Silence())
-	} else {
+	case c.kind == absent:
 		wait = n.untilSettled(row, s.noticed, now)
+	case c.kind == blocked && begins:
+		s.detail = blockerCodes(&m)
+	case c.kind == unhealthy && begins:
+		s.checks = failingChecks(&m)
+		s.detail = s.checks.names()
 	}
 	if wait > 0 {
 		s.ripe = time.Time{}
@@ -192,8 +227,19 @@ func (n *Notifier) untilSettled(row *machine.Row, noticed, now time.Time) time.D
 	return 0
 }
 
-// describe fills in doc.Event and doc.Summary. It returns false if the change needs no notification.
-func describe(doc *wire.Notification, kind trouble, begins bool) bool {
+func blockerCodes(m *wire.Machine) string {
+	var codes []string
+	for _, b := range m.Readiness.Blockers {
+		if b.Blocks() {
+			codes = append(codes, b.Code)
+		}
+	}
+	return strings.Join(codes, ", ")
+}
+
+// describe fills in doc.Event and doc.Summary.
+func describe(doc *wire.Notification, why cause) {
+	kind, begins := why.kind, why.begins
 	m := doc.Machine
 	name := cmp.Or(m.Name, m.ID)
 	switch {
@@ -211,13 +257,9 @@ func describe(doc *wire.Notification, kind trouble, begins bool) bool {
 	case kind == absent:
 		doc.Event, doc.Summary = wire.NotifyReturned, name+" has returned"
 	case kind == blocked && begins:
-		var codes []string
-		for _, b := range m.Readiness.Blockers {
-			if b.Blocks() {
-				codes = append(codes, b.Code)
-			}
-		}
-		doc.Event, doc.Summary = wire.NotifyBlocked, name+" is blocked: "+strings.Join(codes, ", ")
+		doc.Event, doc.Summary = wire.NotifyBlocked, name+" is blocked: "+why.detail
+	case kind == furtherCheck:
+		doc.Event, doc.Summary = wire.NotifyWarning, strings.TrimSuffix(name+" has another warning "+wire.CodeHealthFailing+": "+why.detail, ": ")
 	case kind == blocked:
 		doc.Event, doc.Summary = wire.NotifyUnblocked, name+" is no longer blocked"
 	case kinds[kind].Blocker != "" && begins:
@@ -227,12 +269,11 @@ func describe(doc *wire.Notification, kind trouble, begins bool) bool {
 		}
 	case kinds[kind].Blocker != "":
 		doc.Event, doc.Summary = wire.NotifyRecovered, name+" no longer has the warning "+kinds[kind].Blocker
-	case kind == stuck && begins:
+	case kind == stuck:
 		doc.Event, doc.Summary = wire.NotifyStuck, name+" has orders that do not proceed"
-	case begins:
+	default:
 		doc.Event, doc.Summary = wire.NotifyClone, "two machines seem to use the credential of "+name
 	}
-	return doc.Event != ""
 }
 
 // failingReleases names the versions whose checks fail. It leaves out a name with unusual characters, because a machine has

@@ -9,7 +9,8 @@
 //     overflow or become outdated.
 //   - A flapping machine is reported once, because a condition is considered over only after it has been clear
 //     for a while (see Notifier.settling). A machine has returned only if it still checks in after that.
-//   - Machines that become absent or return together are one event (see waves.go).
+//   - Machines with the same cause are one event (see groups.go).
+//   - A failing program slows down all events together (see destination).
 //   - An event counts as reported only after the program has succeeded, or has failed maxAttempts
 //     times. The file is written at the end of a round. A crash can therefore repeat the events of
 //     one round, but it loses none.
@@ -40,7 +41,6 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/text/redact"
 	"fleet.example/fleet/planed/attention"
 	"fleet.example/fleet/planed/expirywarn"
 	"fleet.example/fleet/planed/machine"
@@ -74,6 +74,10 @@ type Config struct {
 	Log    hclog.Logger
 	Duty   Duty
 	Expiry *expirywarn.Watch
+	// Grouped allows groups of every kind. Without it, a program gets the events that released planes send.
+	Grouped bool
+	// HasDatabase, if set, reports whether this replica can use its database.
+	HasDatabase func() bool
 	// Overview returns the facts for the kinds of problem that have no events of their own.
 	Overview func(context.Context) (wire.Overview, error)
 }
@@ -93,17 +97,21 @@ type Notifier struct {
 	stuck        []wire.MachinePlace        // the machines that it found
 	batches      map[batchName]*failedBatch // the batches that were read in this round
 	unchecked    []string                   // the machines that reportChecks looks at next
-	checkRetries map[string]*scheduled      // its failed attempts, by machine ID
-	sessionsDue  map[string]*scheduled      // when reportSessions may send again, by machine ID
+	quiet        map[cause]quiet
+	destination  destination
+	outage       outage
+	sessionsDue  map[string]*scheduled // when reportSessions may send again, by machine ID
 }
 
 // scheduled is an event that waits to be sent.
 type scheduled struct {
 	noticed, due time.Time
 	failures     int
-	// For an absence or a return: ripe is when it was found worth reporting, and name is the name of the machine.
-	ripe time.Time
-	name string
+	// The remaining fields are for a condition.
+	ripe   time.Time   // when it was found worth reporting
+	name   string      // of the machine
+	detail string      // see cause
+	checks knownChecks // the failing checks that the event reports
 }
 
 const (
@@ -120,7 +128,7 @@ var asOwner = machine.By{Owner: true}
 
 // Open returns a Notifier that resumes where the previous one stopped.
 func Open(ctx context.Context, c Config) (*Notifier, error) {
-	n := &Notifier{Config: c, waiting: map[condition]*scheduled{}}
+	n := &Notifier{Config: c, waiting: map[condition]*scheduled{}, quiet: map[cause]quiet{}}
 	if c.Duty != nil {
 		n.onDuty(ctx)
 		return n, nil
@@ -138,10 +146,10 @@ func (n *Notifier) Run(ctx context.Context) {
 			return
 		case <-rounds.C:
 		}
-		if !n.onDuty(ctx) {
+		if n.reportOutage(ctx) || !n.onDuty(ctx) {
 			continue
 		}
-		if err := errors.Join(n.reportExpiring(ctx), n.reportProblems(ctx), n.findStuck(ctx), n.reportMachines(ctx), n.reportChecks(ctx), n.reportSessions(ctx), n.reportOrders(ctx)); err != nil && ctx.Err() == nil {
+		if err := errors.Join(n.reportExpiring(ctx), n.reportProblems(ctx), n.findStuck(ctx), n.reportChecks(ctx), n.reportMachines(ctx), n.reportSessions(ctx), n.reportOrders(ctx)); err != nil && ctx.Err() == nil {
 			n.Log.Error("cannot read the store for notifications", "error", err.Error())
 		}
 		n.save()
@@ -166,28 +174,6 @@ func (n *Notifier) about(ctx context.Context, id string, s *scheduled) (*wire.No
 	}
 	return &wire.Notification{Schema: wire.SchemaNotification, At: wire.Time{Time: s.noticed}, Plane: n.URL(),
 		Machine: row.View(n.Policy, n.Store.Epoch(), time.Now())}, nil
-}
-
-// attempt sends a notification. If it returns false, the caller must try again at s.due.
-func (n *Notifier) attempt(ctx context.Context, doc *wire.Notification, s *scheduled) (done bool) {
-	if n.Duty != nil && n.Duty.Hold(ctx) != n.term {
-		return false
-	}
-	err := n.Send(ctx, doc)
-	if err == nil || ctx.Err() != nil {
-		n.failure.Store(nil)
-		return err == nil
-	}
-	n.failure.Store(new(redact.Addresses(err.Error())))
-	log := n.Log.With("event", doc.Event, "machine", doc.Machine.ID, "error", n.Failure())
-	if s.failures++; s.failures == maxAttempts {
-		log.Error("the notification program failed too often; dropping the event")
-		return true
-	}
-	pause := n.Policy.MinGap() << s.failures
-	s.due = time.Now().Add(pause)
-	log.Warn("the notification program failed", "retry_in", pause.String())
-	return false
 }
 
 // Failure returns the error from the last attempt to send a notification, or "" if that attempt succeeded. It

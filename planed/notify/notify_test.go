@@ -28,21 +28,25 @@ type plane struct {
 	file string
 	stop func()
 
-	mu      sync.Mutex
-	trouble map[string]trouble
-	orders  []*order.Order // each has one audit entry
-	batch   wire.Batch     // the batch of those orders that have one
-	refuse  string         // sending fails for this machine
-	sent    []string
-	own     machine.OwnInterval  // of every machine
-	last    map[string]time.Time // the last check of each machine that has stopped checking
-	labels  map[string]map[string]string
-	offline bool // all sending fails
-	facts   wire.Overview
-	watch   *expirywarn.Watch
-	has     []wire.MachineRelease // the versions of every machine
-	reason  string                // why every agent has stopped; "" if they run
-	checks  []string              // the failing checks of every machine
+	mu         sync.Mutex
+	trouble    map[string]trouble
+	orders     []*order.Order // each has one audit entry
+	batch      wire.Batch     // the batch of those orders that have one
+	refuse     string         // sending fails for this machine
+	sent       []string
+	own        machine.OwnInterval  // of every machine
+	last       map[string]time.Time // the last check of each machine that has stopped checking
+	labels     map[string]map[string]string
+	offline    bool // all sending fails
+	attempts   int
+	grouped    bool
+	noDatabase bool
+	duty       Duty
+	facts      wire.Overview
+	watch      *expirywarn.Watch
+	has        []wire.MachineRelease // the versions of every machine
+	reason     string                // why every agent has stopped; "" if they run
+	checks     []string              // the failing checks of every machine
 
 	sessions       wire.SessionCounts // of the machine web
 	sessionNotices int
@@ -61,13 +65,19 @@ func withPlane(t *testing.T, test func(*plane)) {
 func (p *plane) start() {
 	ctx, cancel := context.WithCancel(p.t.Context())
 	n, err := Open(ctx, Config{Store: p, Policy: machine.Policy{Interval: 30 * time.Second}, File: p.file,
-		URL: func() string { return "https://plane.example" }, Send: p.send, Log: hclog.NewNullLogger(), Expiry: p.watch, Overview: p.overview})
+		URL: func() string { return "https://plane.example" }, Send: p.send, Log: hclog.NewNullLogger(), Expiry: p.watch, Overview: p.overview,
+		Grouped: p.grouped, HasDatabase: p.hasDatabase, Duty: p.duty})
 	if err != nil {
 		p.t.Fatal(err)
 	}
 	var wg sync.WaitGroup
 	wg.Go(func() { n.Run(ctx) })
 	p.stop = func() { cancel(); wg.Wait() }
+}
+
+func (p *plane) hasDatabase() (has bool) {
+	p.locked(func() { has = !p.noDatabase })
+	return has
 }
 
 func (p *plane) locked(f func()) {
@@ -97,6 +107,7 @@ func (p *plane) expect(within time.Duration, want ...string) {
 func (p *plane) send(_ context.Context, doc *wire.Notification) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+	p.attempts++
 	if p.offline || p.refuse != "" && doc.Machine.ID == p.refuse {
 		return errors.New("the mail server is down")
 	}

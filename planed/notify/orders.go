@@ -69,7 +69,7 @@ func (n *Notifier) reportOrders(ctx context.Context) error {
 
 // reportOrder sends a notification if the order has failed, and no other order stands for its batch.
 func (n *Notifier) reportOrder(ctx context.Context, e *endedOrder, now time.Time) (done bool, err error) {
-	if now.Before(e.due) {
+	if now.Before(e.due) || n.destination.isPaused() {
 		return false, nil
 	}
 	found, _, err := n.Store.Orders(ctx, store.OrderFilter{Machine: e.Machine, ID: e.ID, Failed: true, OrLacksFiles: true, Limit: 1, Now: now}, asOwner)

@@ -6,8 +6,10 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"net/url"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"slices"
 	"strings"
 	"syscall"
@@ -24,6 +26,25 @@ const (
 
 // Program is the path of the executable given to planed serve --notify.
 type Program string
+
+// chatHosts are the services for which webhook.sh needs no NOTIFY_FORMAT, and that only show the summary.
+var chatHosts = []string{"hooks.slack.com", "discord.com", "discordapp.com", "chat.googleapis.com", "ntfy.sh"}
+
+// ReachesPeople reports whether the program is one of fleet's scripts, and delivers to mail or a chat. No parser then depends on
+// its events.
+func (p Program) ReachesPeople(getenv func(string) string) bool {
+	switch filepath.Base(string(p)) {
+	case "mail.sh":
+		return getenv("NOTIFY_SMTP") != ""
+	case "webhook.sh":
+		if format := getenv("NOTIFY_FORMAT"); format != "" {
+			return format != "json"
+		}
+		hook, err := url.Parse(getenv("NOTIFY_URL"))
+		return err == nil && slices.Contains(chatHosts, hook.Hostname()) && !hook.Query().Has("tpl") && !hook.Query().Has("template")
+	}
+	return false
+}
 
 // Send runs the program with the notification on its standard input. If the program takes too long or
 // ctx ends, Send kills the program and its children.

@@ -51,3 +51,24 @@ func TestHangingProgramIsKilledWithItsChildren(t *testing.T) {
 		t.Fatal(err)
 	}
 }
+
+func TestOnlyMailAndChatsReachPeople(t *testing.T) {
+	for _, c := range []struct {
+		program     Program
+		url, format string
+		want        bool
+	}{
+		{"/usr/share/fleet/notify/mail.sh", "", "", true},
+		{"/usr/share/fleet/notify/webhook.sh", "https://hooks.slack.com/services/x", "", true},
+		{"webhook.sh", "https://ntfy.example.org/fleet", "plain", true},
+		{"webhook.sh", "https://ntfy.sh/fleet?tpl=1", "", false},
+		{"webhook.sh", "https://hooks.slack.com/services/x", "json", false},
+		{"webhook.sh", "https://tickets.example.org/hook", "", false},
+		{"/opt/page-somebody", "https://hooks.slack.com/services/x", "text", false},
+	} {
+		env := map[string]string{"NOTIFY_SMTP": "smtp://localhost", "NOTIFY_URL": c.url, "NOTIFY_FORMAT": c.format}
+		if got := c.program.ReachesPeople(func(name string) string { return env[name] }); got != c.want {
+			t.Errorf("%+v: got %v", c, got)
+		}
+	}
+}

@@ -51,6 +51,9 @@ func (n *Notifier) onDuty(ctx context.Context) bool {
 	if term == 0 {
 		n.failure.Store(nil) // only the leader can clear it by sending
 	}
+	if term != 0 {
+		n.outage.ledAt = time.Now()
+	}
 	return term != 0
 }
 
@@ -66,7 +69,7 @@ func (n *Notifier) load(ctx context.Context) error {
 		return err
 	}
 	n.stuckRead = time.Time{}
-	n.state, n.waiting, n.changed = state{}, nil, n.Duty != nil && b == nil
+	n.state, n.waiting, n.changed = state{}, map[condition]*scheduled{}, n.Duty != nil && b == nil
 	if b == nil {
 		b, err = durable.ReadPrivate(n.File, maxState)
 	}
@@ -85,7 +88,6 @@ func (n *Notifier) load(ctx context.Context) error {
 	if n.state.Checks == nil {
 		n.state.Checks = map[string]knownChecks{}
 	}
-	n.checkRetries = map[string]*scheduled{}
 	if n.state.Sessions == nil {
 		n.state.Sessions = map[string]wire.SessionCounts{}
 	}

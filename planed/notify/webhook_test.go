@@ -47,6 +47,7 @@ func TestWebhook(t *testing.T) {
 	const text = `fleet: "web\1" is absent`
 	for format, want := range map[string]message{
 		"":      {Text: text, Content: text, Event: wire.NotifyAbsent, Query: "a[1-2]={x,y}"},
+		"json":  {Text: text, Content: text, Event: wire.NotifyAbsent, Query: "a[1-2]={x,y}"},
 		"plain": {Plain: text + "\n", Query: "a[1-2]={x,y}"},
 		"text":  {Text: text, Query: "a[1-2]={x,y}"},
 	} {

@@ -36,6 +36,7 @@ type Options struct {
 	RequireTouch    bool
 	AuditSink       string
 	Notify          string // path of the notification program, or "" to disable notifications
+	NotifyGroup     bool   // see notify.Config.Grouped
 	ExpectsBackups  bool   // planed setup has made this server, so it needs attention without backups
 	Version         string
 	Log             hclog.Logger

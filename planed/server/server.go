@@ -176,6 +176,7 @@ func Start(o *Options) (_ *Server, err error) {
 	if o.Notify != "" {
 		s.notifier, err = notify.Open(context.Background(), notify.Config{Store: s.store, Policy: o.Policy, File: filepath.Join(o.Dir, datadir.FileNotified),
 			URL: s.place.Current, Send: notify.Program(o.Notify).Send, Log: o.Log, Duty: duty, Expiry: s.expiry,
+			Grouped: o.NotifyGroup, HasDatabase: ready,
 			Overview: func(ctx context.Context) (wire.Overview, error) { return s.api.NotifierOverview(ctx) }})
 		if err != nil {
 			return nil, err

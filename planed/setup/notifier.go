@@ -84,6 +84,12 @@ func (s *server) saveNotifier(ctx context.Context, account *syscall.Credential, 
 	if err := cmp.Or(settingsErr, netrcErr); err != nil {
 		return err
 	}
+	// A webhook that was set up without grouping may parse one event for each machine.
+	const grouped = "PLANED_NOTIFY_GROUP=true\n"
+	isKnownWebhook := strings.Contains(oldSettings, "NOTIFY_URL='"+s.Notify.Webhook.Reveal()+"'")
+	if !s.Notify.Webhook.Empty() && (!isKnownWebhook || strings.Contains(oldSettings, grouped)) {
+		settings += grouped
+	}
 	s.backupIsOutdated = settings != oldSettings || s.Notify.netrc() != oldNetrc
 	if err := s.putNetrc(ctx, account, notifyNetrc); err != nil {
 		return err

@@ -16,6 +16,7 @@ import (
 type NotifyOptions struct {
 	Off     bool
 	Webhook secret.Text // a URL
+	Format  string      // the script's NOTIFY_FORMAT, or "" to let it choose by the URL
 
 	To, From string // From can be empty
 	SMTP     string // a URL
@@ -34,6 +35,8 @@ func (o NotifyOptions) check() error {
 		return fault.Usagef("use only one of --webhook-file, the mail flags and --no-notify")
 	case hasWebhook && !isURL(o.Webhook.Reveal(), "https", "http"):
 		return fault.Usagef("--webhook-file must contain one URL, such as https://hooks.example.com/fleet")
+	case o.Format != "" && !hasWebhook:
+		return fault.Usagef("--webhook-format requires --webhook-file")
 	case !hasMail:
 		return nil
 	case o.To == "" || o.SMTP == "":
@@ -78,7 +81,11 @@ func (o NotifyOptions) script() string {
 // variables returns the environment of the script. "netrc" is the path of the file with the password.
 func (o NotifyOptions) variables(netrc string) []string {
 	if o.To == "" {
-		return []string{"NOTIFY_URL=" + o.Webhook.Reveal()}
+		variables := []string{"NOTIFY_URL=" + o.Webhook.Reveal()}
+		if o.Format != "" {
+			variables = append(variables, "NOTIFY_FORMAT="+o.Format)
+		}
+		return variables
 	}
 	if o.Password.Empty() {
 		netrc = ""

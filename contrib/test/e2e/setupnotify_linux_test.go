@@ -30,6 +30,8 @@ func TestSetupTurnsOnNotifications(t *testing.T) {
 	hear("Subject: fleet: this is a test message")
 	hear("\nMessage-ID: <")
 	w.sh(server, "dana", "cd; echo http://"+hook+"/ >webhook; echo lentils >password")
+	w.setup(server, 0, "sent a test message", "--webhook-file webhook --webhook-format text")
+	hear(`{"text":"fleet: this is a test message from https://` + server.Addr() + `"}`)
 	w.setup(server, 0, "sent a test message", "--webhook-file webhook")
 	hear(`"event":"plane.test"`)
 	w.setup(server, 1, "keeps its previous settings", mail+" --smtp-password-file password") // this mail server has no TLS

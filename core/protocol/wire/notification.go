@@ -18,10 +18,18 @@ const (
 	NotifyOrderFailed  = "order.failed"
 	NotifyManyAbsent   = "machines.absent"
 	NotifyManyReturned = "machines.returned"
-	NotifyExpiring     = "plane.expiring"
-	NotifyProblem      = "plane.problem"
-	NotifyResolved     = "plane.resolved"
-	NotifyTest         = "plane.test"
+	// The next six events are sent only with planed serve --notify-group.
+	NotifyManyBlocked   = "machines.blocked"
+	NotifyManyUnblocked = "machines.unblocked"
+	NotifyManyClones    = "machines.clone_suspected"
+	NotifyManyWarnings  = "machines.warning"
+	NotifyManyRecovered = "machines.recovered"
+	NotifyManyStuck     = "machines.stuck"
+
+	NotifyExpiring = "plane.expiring"
+	NotifyProblem  = "plane.problem"
+	NotifyResolved = "plane.resolved"
+	NotifyTest     = "plane.test"
 )
 
 // Notification is the JSON document that the plane writes to the standard input of the program given with
@@ -39,7 +47,7 @@ type Notification struct {
 	// Batch is set if the event stands for all failures of a batch of several machines. Machine and Order then
 	// describe the first failure. It is also set for NotifyBatchPaused. Machine is then empty.
 	Batch *Batch `json:"batch,omitempty"`
-	// Group is set for NotifyManyAbsent and NotifyManyReturned. Machine is then empty.
+	// Group is set for the events that start with "machines.". Machine is then empty.
 	Group *MachineGroup `json:"group,omitempty"`
 	// Expiry is set for NotifyExpiring. Machine is then empty.
 	Expiry *Expiry `json:"expiry,omitempty"`
@@ -50,10 +58,12 @@ type Notification struct {
 // MaxGroupNames limits MachineGroup.First.
 const MaxGroupNames = 100
 
-// MachineGroup describes machines that became absent or returned together.
+// MachineGroup describes machines with the same change and cause.
 type MachineGroup struct {
 	Count int            `json:"count"`
 	First []MachinePlace `json:"first"` // up to MaxGroupNames of the machines, sorted by name
 	// CutOff is true if no machine at all was present, which points to the plane's own network.
 	CutOff bool `json:"cut_off"`
+	// Cause lists the codes of the blockers, or the names of the failing health checks.
+	Cause string `json:"cause,omitempty"`
 }

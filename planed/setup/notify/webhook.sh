@@ -3,7 +3,7 @@
 #
 #   NOTIFY_URL     the webhook
 #   NOTIFY_FORMAT  optional: "text" posts only the field "text", for a service that refuses other fields;
-#                  "plain" posts only the summary and no JSON, for ntfy
+#                  "plain" posts only the summary and no JSON, for ntfy; "json" posts the whole document
 #
 # It adds the summary to the document as "text" and as "content", the fields that chat services show.
 set -eu
@@ -23,8 +23,8 @@ document=$(cat)
 case ${NOTIFY_FORMAT:-} in
 plain) body="fleet: ${FLEET_SUMMARY:-}" type=text/plain ;;
 text) body="{\"text\":$message}" ;;
-'') body="{\"text\":$message,\"content\":$message,${document#?}" ;;
-*) echo "NOTIFY_FORMAT must be text, plain or empty" >&2; exit 2 ;;
+json | '') body="{\"text\":$message,\"content\":$message,${document#?}" ;;
+*) echo "NOTIFY_FORMAT must be json, text or plain" >&2; exit 2 ;;
 esac
 
 # The URL often contains a secret, so it is not an argument: other users can see arguments.

@@ -4,7 +4,9 @@ import (
 	"context"
 	"crypto/x509"
 	"fmt"
+	"slices"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"fleet.example/fleet/core/protocol/wire"
@@ -115,5 +117,100 @@ func TestExpiryIsReportedAheadAndWhenItHappens(t *testing.T) {
 		p.stop()
 		p.start()
 		p.expect(5*time.Hour, "the plane's certificate expired on 2000-01-01")
+	})
+}
+
+func (p *plane) restartGrouped() {
+	p.stop()
+	p.grouped = true
+	p.start()
+}
+
+// spread gives machines some trouble, one after the other.
+func (p *plane) spread(t trouble, over time.Duration, ids []string) {
+	for _, id := range ids {
+		p.set(id, t)
+		time.Sleep(over / time.Duration(len(ids)))
+	}
+}
+
+func TestOneCauseIsOneEvent(t *testing.T) {
+	for _, c := range []struct {
+		trouble      trouble
+		begins, ends string
+	}{
+		{blocked, "are blocked (disk_floor)", "are no longer blocked"},
+		{unhealthy, "have the warning health_failing (db)", "no longer have the warning health_failing"},
+		{versionFailed, "have the warning version_failed", "no longer have the warning version_failed"},
+		{cloned, "seem to be cloned", ""},
+	} {
+		withPlane(t, func(p *plane) {
+			p.restartGrouped()
+			p.locked(func() { p.checks = []string{"db"} })
+			const format = "200 machines %s: k000, k001, k002 and 197 more"
+			all := p.kiosks(200)
+			p.spread(c.trouble, 0, all)
+			p.expect(time.Hour, fmt.Sprintf(format, c.begins))
+			if c.trouble == unhealthy {
+				p.locked(func() { p.checks = []string{"db", "till"} })
+				p.expect(time.Hour, fmt.Sprintf(format, "have another warning health_failing (till)"))
+			}
+			p.spread(0, 0, all)
+			if c.ends == "" {
+				p.expect(time.Hour)
+			} else {
+				p.expect(time.Hour, fmt.Sprintf(format, c.ends))
+			}
+		})
+	}
+}
+
+func TestSpreadingCauseSendsFewEventsAndDelaysNoOther(t *testing.T) {
+	withPlane(t, func(p *plane) {
+		p.restartGrouped()
+		all := p.kiosks(200)
+		p.set(all[0], unhealthy)
+		p.expect(10*time.Second, "k000 has the warning health_failing")
+		p.spread(unhealthy, 13*time.Minute, all[1:])
+		p.set("db", cloned)
+		time.Sleep(10 * time.Second)
+		synctest.Wait()
+		p.locked(func() {
+			if !slices.Contains(p.sent, "two machines seem to use the credential of db") {
+				t.Error("an event with another cause was delayed")
+			}
+		})
+		time.Sleep(time.Hour)
+		p.locked(func() {
+			covered := 1
+			for _, summary := range p.sent {
+				var count int
+				fmt.Sscanf(summary, "%d machines", &count)
+				covered += count
+			}
+			if len(p.sent) > 6 || covered != len(all) {
+				t.Errorf("want at most 6 more events that cover all %d machines, got %q", len(all), p.sent)
+			}
+		})
+	})
+}
+
+func TestExistingProgramGetsEachMachineAndBacksOffAsAWhole(t *testing.T) {
+	withPlane(t, func(p *plane) {
+		p.locked(func() { p.offline = true })
+		p.spread(unhealthy, 0, p.kiosks(200))
+		p.expect(13 * time.Minute)
+		p.locked(func() {
+			if p.attempts > 8 {
+				t.Errorf("%d attempts in 13 minutes, want at most 8", p.attempts)
+			}
+			p.offline = false
+		})
+		time.Sleep(time.Hour)
+		p.locked(func() {
+			if len(p.sent) != 200 {
+				t.Errorf("%d events, want one for each of the 200 machines", len(p.sent))
+			}
+		})
 	})
 }
