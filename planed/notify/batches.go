@@ -27,7 +27,8 @@ type batchName struct{ submitter, id string }
 // failedBatch is a batch with a failed order.
 type failedBatch struct {
 	wire.Batch
-	first *order.Order // the current order that failed first; nil if a retry has replaced all failed ones
+	first      *order.Order // the current order that failed first; nil if a retry has replaced all failed ones
+	isResolved bool         // none of the failures needs attention
 }
 
 // failedBatchOf returns the batch of a failed order, or nil if the order is the only one of its batch. It reads each
@@ -54,6 +55,7 @@ func (n *Notifier) failedBatchOf(ctx context.Context, o *order.Order, now time.T
 	failed = slices.DeleteFunc(failed, func(o *order.Order) bool {
 		return o.EndedAt.IsZero() || o.Terms.Round != doc.Round || !o.WentWrong(now)
 	})
+	b.isResolved = !slices.ContainsFunc(failed, func(o *order.Order) bool { return !o.Terms.Resolved })
 	if len(failed) > 0 {
 		b.first = slices.MinFunc(failed, func(x, y *order.Order) int {
 			return cmp.Or(x.EndedAt.Compare(y.EndedAt), cmp.Compare(x.Number, y.Number))
@@ -65,7 +67,10 @@ func (n *Notifier) failedBatchOf(ctx context.Context, o *order.Order, now time.T
 
 // gathers reports whether the event should wait for more results.
 func (n *Notifier) gathers(b *failedBatch, now time.Time) bool {
-	return b.EndedAt == nil && now.Sub(b.first.EndedAt) < gatherRounds*n.Policy.MinGap()
+	if b.EndedAt != nil {
+		return b.first.Terms.Kind == wire.KindRun && now.Sub(b.EndedAt.Time).Abs() < watchRounds*n.Policy.MinGap()
+	}
+	return now.Sub(b.first.EndedAt) < gatherRounds*n.Policy.MinGap()
 }
 
 // summary describes the batch in one line. "first" describes its first failure.

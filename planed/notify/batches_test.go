@@ -63,3 +63,28 @@ func TestBatchOfOneMachineIsReportedAsOrder(t *testing.T) {
 func selects(id, batch string, o *order.Order) bool {
 	return slices.Contains([]string{"", o.ID}, id) && slices.Contains([]string{"", o.Terms.Batch}, batch)
 }
+
+func TestFailureThatUserWatchedIsNotReported(t *testing.T) {
+	for _, size := range []int{1, 50} {
+		withPlane(t, func(p *plane) {
+			p.locked(func() { p.batch = newBatch(size) })
+			p.fail("typo")
+			p.locked(func() {
+				p.orders[0].Terms.Kind = wire.KindRun
+				p.batch.EndedAt = wire.TimeOf(time.Now())
+			})
+			p.expect(15 * time.Second)
+			p.locked(func() { p.orders[0].Terms.Resolved = true })
+			p.expect(time.Hour)
+		})
+	}
+}
+
+func TestUnattendedRunIsReported(t *testing.T) {
+	withPlane(t, func(p *plane) {
+		p.locked(func() { p.batch = newBatch(1) })
+		p.fail("a")
+		p.locked(func() { p.orders[0].Terms.Kind = wire.KindRun })
+		p.expect(30*time.Second, "order a failed on web: exit code 7")
+	})
+}

@@ -24,6 +24,8 @@ const (
 	// log until there is room again.
 	maxOrders = 10000
 	auditPage = 200
+	// watchRounds is how long the failure of a plain run waits, because fleet dismisses it if its user is watching.
+	watchRounds = 2
 )
 
 // collectOrders scans new audit entries for orders that have ended.
@@ -76,12 +78,19 @@ func (n *Notifier) reportOrder(ctx context.Context, e *endedOrder, now time.Time
 	if err != nil || len(found) == 0 || !found[0].WentWrong(now) {
 		return true, err
 	}
+	if terms := found[0].Terms; terms.Kind == wire.KindRun && now.Sub(found[0].EndedAt).Abs() < watchRounds*n.Policy.MinGap() {
+		return false, nil
+	}
 	batch, err := n.failedBatchOf(ctx, found[0], now)
 	switch {
 	case err != nil:
 		return false, err
+	case batch == nil && found[0].Terms.Resolved:
+		return true, nil
 	case batch == nil:
 	case batch.first == nil || batch.first.Number != found[0].Number:
+		return true, nil
+	case batch.isResolved:
 		return true, nil
 	case n.gathers(batch, now):
 		return false, nil

@@ -43,6 +43,11 @@ func (o *Order) Dismiss(by machine.By, now time.Time) audit.Event {
 	return o.event(now, by.Actor, "order.dismiss", "")
 }
 
+// IsSameJob reports whether both orders are runs of one recurring job: they have the same submitter and --replaces key.
+func (o *Order) IsSameJob(other *Order) bool {
+	return o.Replaces != "" && o.Replaces == other.Replaces && o.Submitter == other.Submitter
+}
+
 // BringsUpToDate reports whether the order updates the agent or the team's list. Its success makes up for the earlier
 // orders of its kind that have tried the same.
 func (o *Order) BringsUpToDate() bool {

@@ -74,7 +74,7 @@ type Terms struct {
 	Downloaded wire.OrderDownload `json:"downloaded,omitzero"` // likewise
 	Cause      string             `json:"cause,omitempty"`     // likewise
 
-	// Resolved means that a person has dismissed the failure, or that a later order that BringsUpToDate has succeeded. An older
+	// Resolved means that a person has dismissed the failure, or that a later order has succeeded in its place. An older
 	// planed drops it if it rewrites the record, and the failure then needs attention again.
 	Resolved bool `json:"resolved,omitempty"`
 }

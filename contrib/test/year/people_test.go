@@ -150,7 +150,7 @@ func (w *world) orderFails() {
 	w.rest()
 	w.tellf("the next script on %s fails", m.name)
 	m.locked(func() { m.glitch = true })
-	if w.run(w.anyone(administrator, member), "fleet run -l "+allLoggers+" -- restart-logger").worked() {
+	if w.run(w.anyone(administrator, member), "fleet --strict run -l "+allLoggers+" -- restart-logger").worked() {
 		w.failf("fleet reports no failure")
 	}
 	w.settle()

@@ -26,7 +26,11 @@ func dismissCommand() *command.Command {
 		Summary: "mark failed orders as needing no more attention",
 		Help: `A dismissal applies to all your colleagues and is recorded in the audit log. The orders keep
 their results and output, and you can still retry them. Limited keys and tokens cannot dismiss
-orders.`,
+orders.
+
+A failure that fleet run shows you at a terminal is dismissed automatically, unless the run has
+--release, --verify, --undo, --reboot or --fetch. A failure is also resolved when the same user's
+next order with the same --replaces key succeeds on that machine.`,
 		Max:   -1,
 		Flags: command.JSONFlags(false).With(command.Bool(&opts.all, "all", "dismiss everything that fleet order ls --unresolved lists")),
 		Run:   factory.Run(opts.run),

@@ -170,7 +170,11 @@ func (opts *runOptions) run(ctx context.Context, c *factory.Call, via reach.Reac
 	if opts.quiet && !opts.detach { // the batch ID is the result of --detach
 		report.Silence()
 	}
+	client.Dismisses = isWatched(c, job.Work, opts)
 	err = client.Follow(ctx, report, request.Batch, members, opts.detach)
+	if client.Dismisses && dismissSeen(ctx, client.Finder.Client, report) != nil {
+		c.Notef("%s", follow.DismissHint(request.Batch))
+	}
 	if err != nil && !opts.detach {
 		adviseCorrectedRun(c.Call, selection, report, request.Batch)
 	}

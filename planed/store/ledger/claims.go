@@ -432,5 +432,8 @@ func (s *Ledger) applyReport(t *tx, o *order.Order, report *wire.OrderReport, r 
 	if err == nil && (o.BringsUpToDate() || correction > 0) && o.Succeeded() {
 		err = t.resolveFailuresBefore(o, now)
 	}
+	if err == nil && o.Replaces != "" && o.Succeeded() && !o.LacksFiles {
+		err = t.resolveEarlierRuns(o, now)
+	}
 	return true, err
 }

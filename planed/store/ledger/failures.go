@@ -89,6 +89,39 @@ func (t *tx) resolveFailuresBefore(success *order.Order, now time.Time) error {
 	return err
 }
 
+// resolveEarlierRuns resolves the failures of a recurring job on the machine where it has now succeeded. It stops at the job's
+// previous success, which has resolved the rest, so that a frequent job does not read its whole history each time.
+func (t *tx) resolveEarlierRuns(success *order.Order, now time.Time) error {
+	numbers, err := numbersUnder(t, OrderIDs, []byte(success.Machine))
+	if err != nil {
+		return err
+	}
+	numbers = slices.DeleteFunc(numbers, func(n uint64) bool { return n >= success.Number })
+	slices.Sort(numbers)
+	slices.Reverse(numbers)
+	for page := range slices.Chunk(numbers, minCandidates) {
+		earlier, err := ordersAt(t, page)
+		if err != nil {
+			return err
+		}
+		reachedSuccess := false
+		for _, o := range earlier {
+			if !o.IsSameJob(success) {
+				continue
+			}
+			reachedSuccess = reachedSuccess || (o.Succeeded() && !o.LacksFiles)
+			if o.WentWrong(now) && !o.Terms.Resolved {
+				o.Terms.Resolved = true
+				t.putRecords(o)
+			}
+		}
+		if reachedSuccess {
+			break
+		}
+	}
+	return nil
+}
+
 // DismissOrders implements store.Orders.
 func (s *Ledger) DismissOrders(ctx context.Context, d wire.Dismissal, by machine.By, now time.Time) (count int, _ error) {
 	filter := store.OrderFilter{Unresolved: true, Machine: d.Machine, Limit: perGroup, Now: now}

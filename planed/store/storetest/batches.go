@@ -23,6 +23,7 @@ func runBatches(t *testing.T, fresh func(t *testing.T) Fixture) {
 		{"CanariesGoFirst", canariesGoFirst},
 		{"FailureNeedsAttentionUntilResolved", failureNeedsAttentionUntilResolved},
 		{"LaterVersionResolvesFailure", laterVersionResolvesFailure},
+		{"NextSuccessOfJobResolvesFailure", nextSuccessOfJobResolvesFailure},
 		{"LaterUpdateResolvesFailure", laterUpdateResolvesFailure},
 		{"FailedCanaryEndsBatchUntilRetry", failedCanaryEndsBatchUntilRetry},
 		{"SilentMachinePausesBatch", silentMachinePausesBatch},

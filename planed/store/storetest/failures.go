@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/planed/machine"
 	"fleet.example/fleet/planed/store"
 )
@@ -103,4 +104,31 @@ func laterUpdateResolvesFailure(t *testing.T, f Fixture) {
 	run("removal", wire.KindSigners, 1)
 	run(wire.NewTeamSyncID(), wire.KindSigners, 0)
 	r.unresolved("removal", "backup")
+}
+
+func nextSuccessOfJobResolvesFailure(t *testing.T, f Fixture) {
+	r := newRollout(t, f, 2, wire.Pacing{})
+	colleague := authorOf(t, r.s, join(t, r.s, "mia", wire.RoleOperator, "SHA256:m"))
+	web, db := r.boxes[0], r.boxes[1]
+	run := func(b *Box, id, key string, by machine.By, exit int) {
+		t.Helper()
+		r.single(b, id, by, func(o *wire.OrderSubmission) {
+			if key != "" {
+				o.Replaces = secret.Of(key).Digest().Hex()
+			}
+		})
+		r.runs(b, id, exit)
+	}
+	run(web, "plain", "", Owner, 1)
+	run(web, "monday", "backup", Owner, 1)
+	run(web, "tuesday", "backup", Owner, 1)
+	run(web, "no-key", "", Owner, 0)
+	run(web, "other-key", "cleanup", Owner, 0)
+	run(web, "other-submitter", "backup", colleague, 0)
+	run(db, "other-machine", "backup", Owner, 0)
+	r.unresolved("tuesday", "monday", "plain")
+	run(web, "wednesday", "backup", Owner, 0)
+	r.unresolved("plain")
+	run(web, "thursday", "backup", Owner, 1)
+	r.unresolved("thursday", "plain")
 }

@@ -25,8 +25,11 @@ type Batches = batch.Client
 type Client struct {
 	*Batches
 	Call *factory.Call
-	via  reach.Reach
-	key  *keyring.Key
+	// Dismisses is passed to follow.Watch.
+	Dismisses bool
+
+	via reach.Reach
+	key *keyring.Key
 }
 
 // Open returns a Client for the selected plane. "signKey" is the value of --sign-key.
@@ -93,7 +96,7 @@ func (o *Client) FindMachine(ctx context.Context, c *factory.Call, word string) 
 // Follow reports on a batch that was just submitted. Unless "detach" is set, it waits for the machines that are present
 // and prints their output.
 func (o *Client) Follow(ctx context.Context, report *fanout.Report, name string, members []batch.Member, detach bool) error {
-	watch := follow.Watch{Report: report, Plane: o.Results, Batch: name}
+	watch := follow.Watch{Report: report, Plane: o.Results, Batch: name, Dismisses: o.Dismisses}
 	if detach {
 		return watch.Detach(members)
 	}

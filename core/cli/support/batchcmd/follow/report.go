@@ -210,10 +210,15 @@ func (s *watching) printSummary(c *command.Call, left fanout.Left) error {
 	if retriable && !s.single {
 		c.Notef("%s", remedy.Fix(retryText, "order", "retry", s.Batch).Sentence())
 	}
-	if command.IsTerminal(c.Stderr) && !s.Incidental && slices.ContainsFunc(s.members, isFailedCommand) {
-		c.Notef("%s", remedy.Accept("a team member can dismiss this failure", "order", "dismiss", s.Batch).Sentence())
+	if command.IsTerminal(c.Stderr) && !s.Incidental && !s.Dismisses && slices.ContainsFunc(s.members, isFailedCommand) {
+		c.Notef("%s", DismissHint(s.Batch))
 	}
 	return nil
+}
+
+// DismissHint says how to dismiss the failures of a batch.
+func DismissHint(batch string) string {
+	return remedy.Accept("a team member can dismiss this failure", "order", "dismiss", batch).Sentence()
 }
 
 // isFailedCommand reports whether a one-off command failed. Such a failure may be an expected answer, as when grep

@@ -48,6 +48,8 @@ type Watch struct {
 	// Incidental is set if the batch is only a side effect of the command. Detach then prints a message instead of the
 	// bare batch ID.
 	Incidental bool
+	// Dismisses is set if the caller dismisses the failures afterwards, so that the summary does not suggest it.
+	Dismisses bool
 }
 
 const (

@@ -1,0 +1,51 @@
+package order
+
+import (
+	"cmp"
+	"context"
+	"time"
+
+	"fleet.example/fleet/core/cli/support/factory"
+	"fleet.example/fleet/core/client/planeclient"
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/remote/fanout"
+	"fleet.example/fleet/core/workstation/batch/orderspec"
+)
+
+// dismissWithin limits how long fleet run spends on dismissing failures.
+const dismissWithin = 5 * time.Second
+
+// isWatched reports whether a user sees the results of a plain run as they arrive. Work with phases can leave a machine half
+// changed, and missing files are easy to overlook, so neither is plain.
+func isWatched(c *factory.Call, work orderspec.Work, opts *runOptions) bool {
+	isPlain := work.Phases == nil && len(opts.fetch) == 0
+	isJob := c.Strict || c.Factory.Identity.HasToken() || c.Factory.Identity.Job != nil
+	return isPlain && !isJob && !opts.detach && !c.WantsJSON() && command.IsTerminal(c.Stderr)
+}
+
+// dismissSeen dismisses the failures that the report has printed. Orders that fail later still need attention.
+// It fails for a limited key, which may not dismiss orders.
+func dismissSeen(ctx context.Context, client *planeclient.Client, report *fanout.Report) error {
+	var seen []wire.Dismissal
+	hasAll := true
+	for _, result := range report.Results() {
+		o, _ := result.Document.(wire.OrderRecord)
+		hasEnded := wire.OrderEnded(o.State)
+		hasAll = hasAll && hasEnded
+		if hasEnded && !o.Succeeded() && o.State != wire.OrderCancelled {
+			seen = append(seen, wire.Dismissal{Submitter: o.Submitter, Batch: cmp.Or(o.Batch, o.ID), Machine: o.Machine})
+		}
+	}
+	if hasAll && len(seen) > 1 {
+		seen = []wire.Dismissal{{Submitter: seen[0].Submitter, Batch: seen[0].Batch}}
+	}
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), dismissWithin)
+	defer cancel()
+	for _, dismissal := range seen {
+		if _, err := client.DismissOrders(ctx, dismissal); err != nil {
+			return err
+		}
+	}
+	return nil
+}
