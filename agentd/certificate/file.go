@@ -194,6 +194,9 @@ func (h *KeyPair) Request() (string, error) {
 	return string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE REQUEST", Bytes: der})), nil
 }
 
+// Sign returns the key's ASN.1 signature of a hash.
+func (h *KeyPair) Sign(sum []byte) ([]byte, error) { return ecdsa.SignASN1(rand.Reader, h.key, sum) }
+
 func newKey() (*ecdsa.PrivateKey, error) { return ecdsa.GenerateKey(elliptic.P256(), rand.Reader) }
 
 // IsKey reports whether a file with this content holds a key.

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"net/http"
 	"net/url"
 	"strconv"
 	"strings"
@@ -146,12 +147,15 @@ func (l *Loop) certifyAt(ctx context.Context, through Plane, cred credential.Cre
 	if err != nil {
 		return err
 	}
+	l.mu.Lock()
+	unreachable := r.unreachable
+	l.mu.Unlock()
 	began := time.Now()
-	a, err := via.Certify(ctx, cred, wire.CertificateRequest{CSR: csr})
+	a, err := via.Certify(ctx, cred, wire.CertificateRequest{CSR: csr, Unreachable: unreachable})
 	var no *plane.Refusal
 	if errors.As(err, &no) {
 		// A conflict means that the key was replaced, or that a restored plane has no listener for mutual TLS.
-		conflict := no.Code == wire.CodeConflict
+		conflict := no.Status == http.StatusConflict
 		switch {
 		case refusesCredential(err), conflict && h.Same(r.Certs.Current()):
 			// The plane refused either the key or the bearer token. The next check uses the same token, and so shows
@@ -175,6 +179,10 @@ func (l *Loop) certifyAt(ctx context.Context, through Plane, cred credential.Cre
 	// stop sending checks.
 	l.mu.Lock()
 	l.noteOffset(a.IssuedAt, l.Now(), time.Since(began))
+	r.switchOffer = nil
+	if unreachable && !a.SwitchRequestedAt.IsZero() {
+		r.switchOffer = &switchOffer{h, a.Generation, a.SwitchRequestedAt}
+	}
 	l.mu.Unlock()
 	p, _ := l.Store.Plane()
 	if used := listener(a.URL, &credential.Plane{URL: at}, p, l.Store.Previous()); !strings.EqualFold(wire.HostOf(used), wire.HostOf(a.URL)) {

@@ -77,6 +77,8 @@
 //     not below the floor.
 //   - `chain` (certificate): the client certificate. It must be for the machine's own key. The machine uses it for 48
 //     hours at most, whatever the certificate says.
+//   - `switch_requested_at` (certificate): as `requests.rotate` for a bearer token. It counts only while the listener for mutual
+//     TLS does not respond. The machine then renews at least every 16 checks.
 //   - `url` (certificate): the port of the listener for mutual TLS. The host is that of a plane URL that a user
 //     confirmed (R27).
 //   - `revoked` (refusal): the machine stops checking in. It takes two such answers, one minute apart. The machine asks

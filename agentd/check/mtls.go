@@ -51,11 +51,13 @@ type MutualTLS struct {
 	address    string
 
 	// Guarded by the loop's mu.
-	by                 *auth // what the last accepted check presented; nil after a refusal
-	renew              bool  // request a new certificate, even if the current one is valid
-	renewEarlier       bool  // when renewing, use an earlier key instead of the current one
-	certificateRefused bool  // the plane refused the last certificate request
-	toBearer           bool  // present the next-generation bearer token
+	by                 *auth        // what the last accepted check presented; nil after a refusal
+	renew              bool         // request a new certificate, even if the current one is valid
+	renewEarlier       bool         // when renewing, use an earlier key instead of the current one
+	unreachable        bool         // the last two or more checks got no answer from the listener
+	switchOffer        *switchOffer // set by the last renewal
+	certificateRefused bool         // the plane refused the last certificate request
+	toBearer           bool         // present the next-generation bearer token
 	mutual             MutualPlane
 	problem            string // why the machine cannot use its certificate
 }
@@ -230,6 +232,7 @@ func (l *Loop) accepted(a auth, generation int64, now time.Time) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	r.by = &a
+	r.unreachable = false
 	r.toBearer, r.certificateRefused = false, false
 	if a.cert == nil {
 		r.renew = false
@@ -271,6 +274,9 @@ func (l *Loop) bearerUnanswered() {
 	l.MutualTLS.toBearer, l.MutualTLS.certificateRefused = false, false
 }
 
+// renewEvery is the most unanswered checks between two renewals.
+const renewEvery = 16
+
 // refusedCertificate is called after a failed check that presented a certificate. It returns the
 // time until the next check.
 func (l *Loop) refusedCertificate(a auth, err error, now time.Time) time.Duration {
@@ -299,9 +305,14 @@ func (l *Loop) refusedCertificate(a auth, err error, now time.Time) time.Duratio
 	}
 	r.Certs.Refused(a.cert, false)
 	r.next = newest
-	// The URL of the mutual TLS listener may have changed. Request a certificate, because the answer includes
-	// the current URL. Back off exponentially, since this does not help if the listener is merely down.
-	if r.unanswered++; r.unanswered > 1 && r.unanswered&(r.unanswered-1) == 0 {
+	// The listener may have moved, or a firewall may block it. Request a certificate, because that tells the plane, and the answer
+	// includes the current URL and any request to switch to a bearer token. Back off, since this does not help if it is merely down.
+	r.unanswered++
+	isPowerOfTwo := r.unanswered&(r.unanswered-1) == 0
+	if r.unanswered > 1 && (isPowerOfTwo || r.unanswered%renewEvery == 0) {
+		l.mu.Lock()
+		r.unreachable = true
+		l.mu.Unlock()
 		l.renewSoon()
 	}
 	return l.pace.failed()
@@ -332,6 +343,9 @@ func (l *Loop) advance(ctx context.Context, client Plane, req wire.Requests) (mo
 	}
 	l.mu.Lock()
 	by, renew, mutual := r.by, r.renew, r.mutual
+	if r.unreachable {
+		mutual = nil // a rotation that waits for the listener must not hold back the renewal
+	}
 	l.mu.Unlock()
 	switch {
 	case by != nil && by.cert == nil:
@@ -343,7 +357,11 @@ func (l *Loop) advance(ctx context.Context, client Plane, req wire.Requests) (mo
 	case !renew:
 		return false, nil
 	}
-	return l.renewNow(ctx, client)
+	if moved, err = l.renewNow(ctx, client); err != nil {
+		return moved, err
+	}
+	switched, err := l.switchByRenewal(ctx, client)
+	return moved || switched, err
 }
 
 // afterBearer runs after the plane has accepted a check with the bearer token. Any mutual TLS key is invalid

@@ -21,6 +21,30 @@ func (s *Store) Advance(ctx context.Context, r Rotator, request *time.Time) (mov
 	if acc == nil {
 		return false, nil
 	}
+	if request != nil && request.Equal(acc.Answers) {
+		request = nil
+	}
+	return s.advance(ctx, r, acc, request)
+}
+
+// Succeed is like Advance, but follows a certificate renewal in which the plane accepted this generation. It stages a successor
+// even if that generation was created for the same request, because only an unused token can end mutual TLS.
+func (s *Store) Succeed(ctx context.Context, r Rotator, generation int64, request time.Time) (moved bool, err error) {
+	s.mu.Lock()
+	var acc *Credential
+	if presented := s.loaded[s.cursor]; presented != nil && presented.Generation == generation {
+		acc = presented
+		s.accepted = acc
+	}
+	s.mu.Unlock()
+	if acc == nil {
+		return false, nil
+	}
+	return s.advance(ctx, r, acc, &request)
+}
+
+// advance rotates from acc. request is nil unless it needs a new credential.
+func (s *Store) advance(ctx context.Context, r Rotator, acc *Credential, request *time.Time) (moved bool, err error) {
 	target, err := s.prepare(acc, request)
 	if err != nil || target == nil {
 		return false, err
@@ -109,8 +133,7 @@ func (s *Store) prepare(acc *Credential, request *time.Time) (target *Credential
 			return nil, s.wrote(fmt.Errorf("cannot switch back to an earlier credential: %w", err))
 		}
 	}
-	unanswered := request != nil && !request.Equal(acc.Answers)
-	if !newest || (!unanswered && acc.Generation > 1) {
+	if !newest || (request == nil && acc.Generation > 1) {
 		return nil, s.wrote(nil)
 	}
 	c := &Credential{Machine: acc.Machine, Generation: acc.Generation + 1, Secret: secret.New("fm_")}

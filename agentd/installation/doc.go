@@ -11,6 +11,7 @@
 //   - `gate`, `gate.next`: the gate token.
 //   - `plane.json`, `plane.next`, `plane.previous`: URL and trust roots of the plane.
 //   - `signers`: keys whose signatures the machine accepts for orders, a new URL and new roots.
+//   - `receipt`: lets the plane notice that its store has gone back in time.
 //   - `proxy.json`: the proxy, with its password.
 //   - `team-chain`: the signed member lists of the machine's team, and the keys that members have added.
 //   - `team-list`: the number and the former keys of the latest member list of each team.

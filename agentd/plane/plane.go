@@ -268,6 +268,9 @@ func (c *Client) Certify(ctx context.Context, cred credential.Credential, req wi
 	if answer.Machine != cred.Machine {
 		return nil, &Refusal{Status: http.StatusOK, Message: "the response is for another machine"}
 	}
+	if _, err := json.Marshal(answer.SwitchRequestedAt); err != nil { // as in checkAnswer
+		answer.SwitchRequestedAt = time.Time{}
+	}
 	return &answer, nil
 }
 

@@ -68,7 +68,7 @@ groups:
       - alert: FleetLockedOut
         expr: |
           max(fleet_machines_by_presence{presence="present"}) == 0
-            and max(fleet_problems{kind=~"silent|credential_behind"}) > 0
+            and max(fleet_problems{kind=~"silent|credential_behind|mtls_unreachable"}) > 0
         for: 2m
         labels: {severity: critical}
         annotations:

@@ -41,7 +41,7 @@ func everythingWrong(caller advice.Caller, host string) *advice.Facts {
 		Expiring:      []wire.Expiry{{Kind: wire.ExpiryToken, Name: "ci"}, {Kind: wire.ExpiryRoot}, {Kind: wire.ExpiryIntermediate}, {Kind: wire.ExpiryPages}},
 	}
 	for _, kind := range []string{wire.ConcernSilent, wire.ConcernDown, wire.ConcernNever, wire.ConcernBlocked, wire.ConcernClone,
-		wire.ConcernVersion, wire.ConcernHealth, wire.ConcernDepot, wire.ConcernStuck, wire.ConcernBehind, wire.ConcernRevived} {
+		wire.ConcernVersion, wire.ConcernHealth, wire.ConcernDepot, wire.ConcernStuck, wire.ConcernBehind, wire.ConcernMTLS, wire.ConcernRevived} {
 		f.Overview.Concerns = append(f.Overview.Concerns, wire.Concern{Kind: kind, Count: 1, First: box})
 	}
 	if caller.Role == wire.RoleOwner {

@@ -1,6 +1,7 @@
 package api
 
 import (
+	"crypto/ecdsa"
 	"crypto/x509"
 	"net/http"
 	"time"
@@ -49,6 +50,10 @@ func (a *API) certify(c *call) error {
 		return bad("%s", err)
 	}
 	id, bearer := machineBearer(c.r)
+	toBearer, err := verifySwitch(req.Switch, asked, id)
+	if err != nil {
+		return err
+	}
 	var presented secret.Digest
 	if cert := verified(c.r.TLS); cert != nil {
 		holder, err := a.Certificates.Identify(cert, a.Now())
@@ -61,7 +66,7 @@ func (a *API) certify(c *call) error {
 	now := a.Now().Truncate(time.Millisecond)
 	until := now.Add(a.CertificateLife).Truncate(time.Second)
 	did, err := a.Store.Certify(c.ctx(), store.Certification{Machine: id, Gap: a.Policy.MinGap(), Certification: machine.Certification{
-		Bearer: bearer, Presented: presented, Key: secret.Digest(asked.Digest), Until: until, At: now}})
+		Bearer: bearer, Presented: presented, Key: secret.Digest(asked.Digest), Until: until, At: now, Unreachable: req.Unreachable, Switch: toBearer}})
 	if err != nil {
 		a.metrics.certificates.refused.Inc()
 		return err
@@ -79,7 +84,22 @@ func (a *API) certify(c *call) error {
 	}
 	a.metrics.certificates.issued.Inc()
 	return c.answer(wire.CertificateAnswer{Machine: id, Generation: did.Generation, Chain: chain, URL: a.MTLSURL,
-		IssuedAt: now.UTC(), ExpiresAt: leaf.NotAfter.UTC()})
+		IssuedAt: now.UTC(), ExpiresAt: leaf.NotAfter.UTC(), SwitchRequestedAt: did.SwitchAsked})
+}
+
+// verifySwitch checks that the key of the request signed the switch, which can be nil.
+func verifySwitch(s *wire.BearerSwitch, key ca.Request, id string) (*machine.Switch, error) {
+	if s == nil {
+		return nil, nil
+	}
+	next, err := digest("switch.digest", s.Digest)
+	if err != nil {
+		return nil, err
+	}
+	if !ecdsa.VerifyASN1(key.Public, s.Sum(id), s.Signature) {
+		return nil, bad("the switch is not signed by the key of the certificate request")
+	}
+	return &machine.Switch{RequestedAt: s.RequestedAt, Generation: s.Generation, Digest: next}, nil
 }
 
 // trustBundle handles GET /v1/spiffe/bundle.

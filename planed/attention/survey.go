@@ -73,23 +73,29 @@ func (s Survey) concern(ctx context.Context, lists store.Lists, kind string, cou
 	sel := s.selection(Candidates(kind))
 	if kind == wire.ConcernDown {
 		down, err := matching(ctx, lists, sel, func(r *machine.Row) bool {
-			return Down(r.Told.Reason) && Grace(r, s.Now) == 0 && r.Told.BehindSince.IsZero()
+			return Down(r.Told.Reason) && Grace(r, s.Now) == 0 && r.Told.BehindSince.IsZero() && r.Told.NoMTLSSince.IsZero()
 		})
 		return concernOf(kind, down, len(down), names), err
+	}
+	if kind == wire.ConcernMTLS { // a laptop may be behind any firewall while it is allowed to be away
+		cutOff, err := matching(ctx, lists, sel, func(r *machine.Row) bool { return Grace(r, s.Now) == 0 })
+		return concernOf(kind, cutOff, len(cutOff), names), err
 	}
 	excused := map[wire.MachinePlace]bool{}
 	if kind == wire.ConcernSilent {
 		if err := s.findSleepers(ctx, lists, sel, excused); err != nil {
 			return wire.Concern{}, err
 		}
-		behind := sel
-		behind.Blocker = wire.ConcernBehind // these machines have a concern of their own
-		places, err := lists.FindMachines(ctx, behind, wire.MachinePlace{}, math.MaxInt)
-		if err != nil {
-			return wire.Concern{}, err
-		}
-		for _, place := range places {
-			excused[place] = true
+		for _, code := range machine.CausesOfAbsence { // these machines have a concern of their own
+			explained := sel
+			explained.Blocker = code
+			places, err := lists.FindMachines(ctx, explained, wire.MachinePlace{}, math.MaxInt)
+			if err != nil {
+				return wire.Concern{}, err
+			}
+			for _, place := range places {
+				excused[place] = true
+			}
 		}
 	}
 	first, err := lists.FindMachines(ctx, sel, wire.MachinePlace{}, names+len(excused))

@@ -102,6 +102,7 @@ func (r *Row) RecordCheck(c Check, body *wire.CheckBody) Heard {
 	h.Changed = true
 	r.Told.Digest = c.Digest
 	r.Told.BehindSince = time.Time{}
+	r.Told.NoMTLSSince = time.Time{}
 	r.Versions = versionsOf(body.Have)
 	before := r.Told
 	r.copyReport(c, body)

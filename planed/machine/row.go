@@ -144,6 +144,7 @@ type Told struct {
 	Releases    []wire.MachineRelease `json:"releases,omitempty"`
 	Interval    OwnInterval           `json:"interval_min,omitempty"` // from the plane's answer to the last check
 	BehindSince time.Time             `json:"behind_since,omitzero"`  // see NoteBehind
+	NoMTLSSince time.Time             `json:"no_mtls_since,omitzero"` // see noteUnreachable
 }
 
 // BodyDigest is the digest of a check's body. If it is the same as in the last
@@ -415,17 +416,22 @@ func (r *Row) Rotate(by Proof, generation int64, digest secret.Digest, now time.
 	if s != machinecred.Current && s != machinecred.Next {
 		return did, nil, nil
 	}
-	did.Staged, err = r.Credential.Rotate(generation, digest)
-	if did.Staged {
-		// If this digest replaces one that was staged but never used, it is still the same rotation, so keep
-		// StagedAt.
-		if r.StagedAt.IsZero() {
-			r.StagedAt = now
-		}
-		ev = append(ev, r.event(now, r.actor(), "credential.rotate", map[string]string{"generation": itoa(generation)}))
-	}
+	staged, err := r.stage(generation, digest, now)
+	did.Staged = len(staged) > 0
 	did.Changed = used || did.Staged
-	return did, ev, err
+	return did, append(ev, staged...), err
+}
+
+// stage returns an event if the digest is new.
+func (r *Row) stage(generation int64, digest secret.Digest, now time.Time) ([]audit.Event, error) {
+	if staged, err := r.Credential.Rotate(generation, digest); !staged {
+		return nil, err
+	}
+	// If this digest replaces one that was staged but never used, it is still the same rotation, so keep StagedAt.
+	if r.StagedAt.IsZero() {
+		r.StagedAt = now
+	}
+	return r.events(now, r.actor(), "credential.rotate", map[string]string{"generation": itoa(generation)}), nil
 }
 
 // Rotated is the outcome of a machine's request to rotate its credential or to get a certificate.
@@ -433,7 +439,9 @@ type Rotated struct {
 	Standing machinecred.Standing // the credential's standing before the request; Next means that it is now Current
 	Staged   bool                 // the digest or key was staged by this request
 	Changed  bool                 // the row must be written
-	Joined   bool                 // Row.Join has accepted the request
+	// SwitchAsked is set by Certify: see wire.CertificateAnswer.SwitchRequestedAt.
+	SwitchAsked time.Time
+	Joined      bool // Row.Join has accepted the request
 }
 
 // Proof is what a machine presented: its secret or a certificate.
@@ -498,41 +506,6 @@ func (r *Row) noteIssued(now time.Time) {
 
 func (r *Row) promoted(now time.Time) []audit.Event {
 	return r.events(now, r.actor(), "credential.promote", map[string]string{"generation": itoa(r.Credential.Generation)})
-}
-
-// Certification is a machine's request for a certificate.
-type Certification struct {
-	Bearer    secret.Digest // digest of the presented secret
-	Presented secret.Digest // digest of the key in the connection's client certificate, or zero
-	Key       secret.Digest // digest of the key to certify
-	Until     time.Time     // when the certificate will expire
-	At        time.Time
-}
-
-// Certify decides whether the machine gets a certificate. Renewals for the same key are not
-// audited, because they happen many times a day and would add no information.
-func (r *Row) Certify(c Certification) (did Rotated, ev []audit.Event, err error) {
-	if r.Advance.Unused() {
-		return Rotated{Standing: machinecred.Unknown}, nil, nil
-	}
-	keys := r.Credential.Keys
-	var changed bool
-	did.Standing, changed, err = r.Credential.Certify(c.Bearer, c.Presented, c.Key)
-	if err != nil || (did.Standing != machinecred.Current && did.Standing != machinecred.Next) {
-		return did, nil, err
-	}
-	if did.Standing == machinecred.Next {
-		r.noteIssued(c.At)
-		r.StagedAt = time.Time{}
-		ev = r.promoted(c.At)
-	}
-	if r.Credential.Keys != keys {
-		did.Staged = true
-		ev = append(ev, r.event(c.At, r.actor(), "credential.certify", nil))
-	}
-	did.Changed = changed || !r.CertifiedTo.Equal(c.Until)
-	r.CertifiedTo = c.Until
-	return did, ev, nil
 }
 
 func (r *Row) actor() string { return "machine:" + r.ID }

@@ -68,6 +68,8 @@
 //     certificate. If a user has requested the move, the first use of n+1 enables the bearer secret
 //     and supersedes the key, again in one write. Generation n cannot do this, because it may have been
 //     stolen long ago. Until n+1 is used, the certificate is accepted.
+//   - If the listener is unreachable, the machine stages generation n+1 in a renewal instead. Its key then signs the
+//     user's request and the new digest (see machine.Row.Certify), so neither a stolen token nor a recorded renewal suffices.
 //   - A superseded key is never certified again, no matter who asks. A machine
 //     whose disk was reverted or copied is told that it is behind.
 //

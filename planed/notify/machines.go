@@ -248,6 +248,8 @@ func describe(doc *wire.Notification, why cause) {
 		switch reason := m.Lifecycle.Reason; {
 		case wire.FindBlocker(m.Readiness.Blockers, wire.ConcernBehind) != nil:
 			doc.Summary += ": the plane rejects its outdated credential"
+		case wire.FindBlocker(m.Readiness.Blockers, wire.ConcernMTLS) != nil:
+			doc.Summary += ": it cannot reach the mutual TLS port"
 		case m.Lifecycle.State != wire.LifecycleStopped:
 		case reason == nil || attention.Down(*reason):
 			doc.Summary += ": it is not back from a shutdown"

@@ -29,6 +29,8 @@ var Kinds = []Kind{
 
 	{Name: wire.ConcernBehind, Critical: true, Notice: OwnEvents,
 		Machines: &Machines{Title: "Outdated credentials", State: "rejected for an outdated credential", Blocker: wire.ConcernBehind}},
+	{Name: wire.ConcernMTLS, Critical: true, Notice: OwnEvents,
+		Machines: &Machines{Title: "Mutual TLS port unreachable", State: "unable to reach the mutual TLS port", Blocker: wire.ConcernMTLS}},
 	{Name: wire.ConcernRevived, Delay: 10 * time.Minute,
 		Machines: &Machines{Title: "Revived credentials", State: "whose old credential is valid again after a restore", Blocker: wire.ConcernRevived}},
 	{Name: wire.ConcernSilent, Critical: true, Notice: OwnEvents,

@@ -1,6 +1,10 @@
 package wire
 
-import "time"
+import (
+	"crypto/sha256"
+	"fmt"
+	"time"
+)
 
 // Paths where a machine renews its credential.
 const (
@@ -76,6 +80,25 @@ type RotateAnswer struct {
 // public key in the CSR. The CSR's signature proves that the sender has the private key.
 type CertificateRequest struct {
 	CSR string `json:"csr"` // PKCS #10, PEM
+	// Unreachable means that the machine renews because the listener for mutual TLS does not respond.
+	Unreachable bool `json:"unreachable,omitempty"`
+	// Switch responds to CertificateAnswer.SwitchRequestedAt.
+	Switch *BearerSwitch `json:"switch,omitempty"`
+}
+
+// BearerSwitch stages a new bearer token for a machine that cannot reach the listener for mutual TLS (R27). A CSR can be
+// replayed, so the certificate's key signs the user's request together with the new token's digest.
+type BearerSwitch struct {
+	RequestedAt time.Time `json:"requested_at"`
+	Generation  int64     `json:"generation"` // as in RotateRequest
+	Digest      string    `json:"digest"`
+	Signature   []byte    `json:"signature"` // ECDSA, ASN.1, of Sum
+}
+
+// Sum returns the hash that the machine signs.
+func (s *BearerSwitch) Sum(machine string) []byte {
+	sum := sha256.Sum256(fmt.Appendf(nil, "fleet.bearer-switch/v1\n%s\n%d\n%d\n%s", machine, s.RequestedAt.UnixMilli(), s.Generation, s.Digest))
+	return sum[:]
 }
 
 // CertificateAnswer is the response to a CertificateRequest. The request is safe to retry.
@@ -86,6 +109,8 @@ type CertificateAnswer struct {
 	URL        string    `json:"url"`        // the URL of the listener that accepts the certificate
 	IssuedAt   time.Time `json:"issued_at"`
 	ExpiresAt  time.Time `json:"expires_at"`
+	// SwitchRequestedAt is Requests.Rotate, if a user has requested the switch to a bearer token.
+	SwitchRequestedAt time.Time `json:"switch_requested_at,omitzero"`
 }
 
 // SchemaRotation is the schema of Rotation.

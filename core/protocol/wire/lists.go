@@ -168,6 +168,7 @@ const (
 	ConcernSilent  = "silent"             // absent, although the agent did not say that it stops
 	ConcernDown    = "down"               // absent after a shutdown, a reboot or a restart of the agent
 	ConcernBehind  = "credential_behind"  // absent, and a host presents its outdated credential; also the code of that blocker
+	ConcernMTLS    = "mtls_unreachable"   // absent, but it renews its certificate at the main port; also the code of that blocker
 	ConcernRevived = "credential_revived" // a restore undid its rotation; also the code of that blocker
 	ConcernBlocked = "blocked"
 	ConcernClone   = "clone_suspected"

@@ -50,6 +50,7 @@ func (f *Facts) subjectAt(place wire.MachinePlace) subject {
 // concernSteps has the steps for one machine with a concern. A kind without an entry only gets the command that lists its machines.
 var concernSteps = map[string]func(*Facts, subject) []remedy.Step{
 	wire.ConcernBehind:  (*Facts).behind,
+	wire.ConcernMTLS:    (*Facts).mtlsUnreachable,
 	wire.ConcernRevived: (*Facts).revivedCredential,
 	wire.ConcernSilent:  (*Facts).absent,
 	wire.ConcernDown:    (*Facts).absent,
@@ -116,7 +117,7 @@ func (f *Facts) stepsFor(c wire.Concern) []remedy.Step {
 		remove.Text = "the agent of " + m.arg + " is uninstalled"
 		return []remedy.Step{remove}
 	}
-	explainsAbsence := slices.Contains([]string{wire.ConcernSilent, wire.ConcernDown, wire.ConcernBehind, wire.ConcernRevived}, c.Kind)
+	explainsAbsence := slices.Contains([]string{wire.ConcernSilent, wire.ConcernDown, wire.ConcernBehind, wire.ConcernMTLS, wire.ConcernRevived}, c.Kind)
 	if m.Presence == wire.Absent && !explainsAbsence {
 		return []remedy.Step{remedy.Fix(m.arg + " is absent, so this is its last known state; bring it back online first").By(atMachine), deletion(m.arg, m.id, m.who)}
 	}
@@ -165,6 +166,13 @@ func (f *Facts) behind(m subject) []remedy.Step {
 		remedy.Fix("if the rejected host is a copy, shut it down and start the original").By(atMachine),
 		remedy.Fix("if " + m.arg + "'s disk was rolled back, restore the newest copy of the agent's data directory").By(atMachine),
 		remove}
+}
+
+func (f *Facts) mtlsUnreachable(m subject) []remedy.Step {
+	return []remedy.Step{
+		remedy.Fix("it reached the plane's main port, so allow the port of planed serve --mtls-listen in its firewall or proxy").By(atMachine),
+		remedy.Fix("or switch it to a bearer token", "rotate", m.arg, "--kind", wire.KindBearer).By(m.who),
+		deletion(m.arg, m.id, m.who)}
 }
 
 func (f *Facts) revivedCredential(m subject) []remedy.Step {

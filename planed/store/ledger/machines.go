@@ -122,7 +122,7 @@ func (s *Ledger) Certify(ctx context.Context, c store.Certification) (store.Cert
 	}
 	standing, err := s.screen(ctx, c.Machine, c.At, judge, func(h *Hot, standing machinecred.Standing) error {
 		price := machine.PriceWrite
-		if trial.Keys != h.Credential.Keys { // the request certifies a new key
+		if trial.Keys != h.Credential.Keys || c.Switch != nil { // the request brings a new key or token
 			price = machine.PriceCredential
 		}
 		return h.pay(price, standing, c.Gap, c.At)

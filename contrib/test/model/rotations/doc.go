@@ -1,4 +1,4 @@
-// Package rotations contains only a seeded test. It mixes every kind of rotation with reverted gate token files, clones,
+// Package rotations contains only tests. The main one is seeded, and mixes every kind of rotation with reverted gate token files, clones,
 // snapshots, restarts, restores, unannounced rollbacks of the plane and the cron lines of the rotation guide, on both stores.
 //
 // After each step, it checks two invariants:

@@ -57,6 +57,20 @@ type network struct {
 	// Processes with the same roots and certificate share connections, because handshakes would take most of the time.
 	commands planeclient.Connections
 	agents   map[[2]string]*http.Transport // by roots and client certificate
+
+	firewall func(r *http.Request, isMutual bool) (drop bool) // for agents; can be nil
+}
+
+func (n *network) drops(r *http.Request, isMutual bool) bool {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.firewall != nil && n.firewall(r, isMutual)
+}
+
+func (n *network) setFirewall(drop func(r *http.Request, isMutual bool) bool) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.firewall = drop
 }
 
 func (n *network) context() context.Context {
@@ -82,6 +96,9 @@ func (t agentTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 		key[1] = string(certificates[0].Certificate[0])
 	}
 	n := t.network
+	if n.drops(r, t.source != nil) {
+		return nil, &net.OpError{Op: "dial", Net: "tcp", Err: syscall.ECONNREFUSED}
+	}
 	n.mu.Lock()
 	shared := n.agents[key]
 	if shared == nil {

@@ -72,20 +72,27 @@ func runSeeds(t *testing.T, chosen []int, postgres, rollsBack bool) {
 	}
 	for _, seed := range chosen {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			dir, err := os.MkdirTemp("/dev/shm", "fleet-rotations-") // fsync is free there
-			if err != nil {
-				dir = t.TempDir()
-			}
-			defer rmtree.Remove(dir)
-			realNow := time.Now()
-			synctest.Test(t, func(t *testing.T) {
-				time.Sleep(time.Until(realNow))
-				w := &world{t: t, dir: dir, dice: rand.New(rand.NewPCG(uint64(seed), 0)), postgres: postgres, rollsBack: rollsBack}
-				defer w.close()
+			inWorld(t, seed, func(w *world) {
+				w.postgres, w.rollsBack = postgres, rollsBack
 				w.play()
 			})
 		})
 	}
+}
+
+func inWorld(t *testing.T, seed int, play func(*world)) {
+	dir, err := os.MkdirTemp("/dev/shm", "fleet-rotations-") // fsync is free there
+	if err != nil {
+		dir = t.TempDir()
+	}
+	defer rmtree.Remove(dir)
+	realNow := time.Now()
+	synctest.Test(t, func(t *testing.T) {
+		time.Sleep(time.Until(realNow))
+		w := &world{t: t, dir: dir, dice: rand.New(rand.NewPCG(uint64(seed), 0))}
+		defer w.close()
+		play(w)
+	})
 }
 
 // world is one seed. Only the test's goroutine changes it.
