@@ -1,8 +1,8 @@
 package depot
 
 import (
+	"bytes"
 	"context"
-	"encoding/json"
 	"errors"
 	"net/http"
 	"net/url"
@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/quickjson"
 )
 
 // The HTTP paths of the built-in depot's shelves. A request that writes has the bearer token for ShelfSlot.
@@ -68,7 +69,7 @@ func (s builtInShelf) List(ctx context.Context, prefix string) (items []ShelfIte
 			return nil, err
 		}
 		var page ShelfPage
-		if json.Unmarshal(text, &page) != nil || (page.More && len(page.Items) == 0) {
+		if quickjson.Decode(bytes.TrimSpace(text), &page) != nil || (page.More && len(page.Items) == 0) {
 			return nil, ErrListing
 		}
 		if items, err = AppendPage(items, page.Items, prefix); err != nil || !page.More {

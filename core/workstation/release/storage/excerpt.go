@@ -3,6 +3,7 @@ package storage
 import (
 	"context"
 	"crypto/sha256"
+	"encoding/binary"
 	"encoding/json"
 	"fmt"
 	"maps"
@@ -83,9 +84,13 @@ func (s *Shelf) digestFor(r *history.Release, skipped []history.Object) string {
 	h := sha256.New()
 	keys, _ := json.Marshal(r.Rights.Keys) // cannot fail
 	fmt.Fprintln(h, s.Team.Chain.Pin, s.Team.Revision, string(keys))
+	var line []byte
 	for _, o := range skipped {
 		item := s.listing[o.Name]
-		fmt.Fprintln(h, o.Name, item.Size, item.At.UnixNano())
+		line = append(append(line[:0], o.Name...), 0)
+		line = binary.AppendVarint(line, item.Size)
+		line = binary.AppendVarint(line, item.At.UnixNano())
+		h.Write(line)
 	}
 	return fmt.Sprintf("%x", h.Sum(nil))
 }
@@ -121,12 +126,20 @@ func (s *Shelf) applyExcerpt(r *history.Release) {
 	if err != nil || !readJSON(path, maxCacheBytes, e) {
 		return
 	}
-	e.skipped = slices.DeleteFunc(slices.Clone(r.Objects), func(o history.Object) bool { return !e.skips(o) })
+	var kept []history.Object
+	e.skipped = make([]history.Object, 0, len(r.Objects))
+	for _, o := range r.Objects {
+		if e.skips(o) {
+			e.skipped = append(e.skipped, o)
+		} else {
+			kept = append(kept, o)
+		}
+	}
 	if e.Digest != s.digestFor(r, e.skipped) {
 		s.removeExcerpt(r.Name)
 		return
 	}
-	r.Objects = slices.DeleteFunc(r.Objects, e.skips)
+	r.Objects = kept
 	s.cached[r.Name] = e.Documents
 	s.excerpts[r.Name] = e
 }

@@ -52,7 +52,8 @@ func (s *Shelf) List(ctx context.Context, releases ...string) (objects []history
 		prefix += releases[0] + "/"
 	}
 	items, err := s.Store.List(ctx, prefix)
-	s.listing = map[string]depot.ShelfItem{}
+	s.listing = make(map[string]depot.ShelfItem, len(items))
+	objects = make([]history.Object, 0, len(items))
 	for _, item := range items {
 		if o, valid := history.ParseObject(item.Name); valid {
 			objects = append(objects, o)
