@@ -112,3 +112,15 @@ func TestRollbackIsNoticedAndReplayed(t *testing.T) {
 		t.Error("a finished restore counts as a rollback")
 	}
 }
+
+func TestSinkOfEarlierPlaneIsNoRollback(t *testing.T) {
+	t.Parallel()
+	earlier := newPlane(t)
+	sink := earlier.auditCopy(earlier.owner(), "audit.jsonl")
+	if p := newPlane(t, "--audit-sink", sink); p.status().RolledBack {
+		t.Error("a new plane takes its predecessor's log for a rollback")
+	}
+	if _, err := os.Stat(sink + ".before-restore.1"); err != nil {
+		t.Errorf("the earlier log must be preserved: %v", err)
+	}
+}

@@ -64,8 +64,10 @@ func (a auditSource) SetAside(ctx context.Context, last wire.AuditEntry) error {
 		return err
 	}
 	aside := restore.FreeName(path + ".before-restore")
-	if err := a.watch.Note(ctx, store.Evidence{Epoch: last.At.UnixMilli(), Entry: last.Seq, Witness: "audit sink", Log: aside}); err != nil {
-		return err
+	if isOwn := !last.At.Before(a.opts.Plane.CreatedAt.Time); isOwn { // an earlier plane on this host may have left the file
+		if err := a.watch.Note(ctx, store.Evidence{Epoch: last.At.UnixMilli(), Entry: last.Seq, Witness: "audit sink", Log: aside}); err != nil {
+			return err
+		}
 	}
 	if err := durable.Rename(path, aside); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
