@@ -118,7 +118,7 @@ func FuzzSessionRequest(f *testing.F) {
 		// No session host exists, so nothing can be started, and every request must be refused with
 		// an error.
 		if w.Code < 400 || json.Unmarshal(w.Body.Bytes(), &e) != nil || e.Error.Code == "" {
-			t.Fatalf("%d %s", w.Code, w.Body)
+			t.Fatalf("got status %d, body %s; want an error status with a JSON error code", w.Code, w.Body)
 		}
 		if entries, _ := os.ReadDir(s.Sessions.Dir); len(entries) > 0 {
 			t.Fatal("a session that did not start left a directory")

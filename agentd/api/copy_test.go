@@ -43,7 +43,7 @@ func TestInvalidCopyRequestsAreRefused(t *testing.T) {
 		w := httptest.NewRecorder()
 		h.ServeHTTP(w, r)
 		if w.Code != x.status {
-			t.Errorf("%s: %d: %s", x.body, w.Code, w.Body)
+			t.Errorf("%s: got status %d, body %s; want status %v", x.body, w.Code, w.Body, x.status)
 		}
 	}
 	if len(s.copies.byID) != 0 {

@@ -186,15 +186,15 @@ func TestWorkspaceTokenLimitsCopies(t *testing.T) { // R33
 	for path, want := range map[string]string{"file": "mine", "~/file": "mine", mine + "/file": "mine", a.bound + "/file": "bound"} {
 		to := here + "/" + newID()
 		if err := download(ctx, c, path, to, false); err != nil {
-			t.Errorf("%s: %v", path, err)
+			t.Errorf("%s: download(c, path, to, false) failed: %v", path, err)
 		} else if b, _ := os.ReadFile(to); string(b) != want {
-			t.Errorf("%s: %q", path, b)
+			t.Errorf("%s: copied file: got %q, want the expected content", path, b)
 		}
 	}
 	a.put(here+"/new", "new")
 	for _, path := range []string{"new", mine + "/new2", a.bound + "/new", "."} {
 		if err := upload(ctx, c, here+"/new", path); err != nil {
-			t.Errorf("%s: %v", path, err)
+			t.Errorf(`%s: upload(c, here + "/new", path) failed: %v`, path, err)
 		}
 	}
 	for _, path := range a.outside() {
@@ -211,7 +211,7 @@ func TestWorkspaceTokenLimitsCopies(t *testing.T) { // R33
 		}
 	}
 	if b, err := os.ReadFile(a.dir + "/secret"); err != nil || string(b) != "secret" {
-		t.Errorf("%q, %v", b, err)
+		t.Errorf("file outside the workspace: got %q, error %v; want it unchanged", b, err)
 	}
 	if _, err := os.Lstat(a.dir + "/new"); err == nil {
 		t.Error("a file was created outside the workspace")
@@ -221,7 +221,7 @@ func TestWorkspaceTokenLimitsCopies(t *testing.T) { // R33
 		t.Error(err)
 	}
 	if to, err := os.Readlink(here + "/whole/link"); err != nil || to != a.dir+"/secret" {
-		t.Errorf("%q, %v", to, err)
+		t.Errorf("copied link: got %q, error %v; want it to keep its target", to, err)
 	}
 	// A client that knows the ID of another token's copy can neither join nor end that copy.
 	id := newID()
@@ -298,7 +298,7 @@ func TestCopiesCannotEscapeByRace(t *testing.T) { // R33
 	}
 	for _, p := range []string{"/secret", "/sub/secret"} {
 		if b, err := os.ReadFile(a.dir + p); err != nil || string(b) != "secret" {
-			t.Errorf("%s: %q, %v", p, b, err)
+			t.Errorf("%s: file outside the workspace: got %q, error %v; want it unchanged", p, b, err)
 		}
 	}
 }
@@ -322,7 +322,7 @@ func TestWorkspaceTokenLimitsWatches(t *testing.T) { // R33
 			return nil
 		})
 		if err != seen {
-			t.Errorf("%s: %v", path, err)
+			t.Errorf("%s: Watch: got %v, want err %v", path, err, seen)
 		}
 	}
 	for _, path := range a.outside() {
@@ -331,7 +331,7 @@ func TestWorkspaceTokenLimitsWatches(t *testing.T) { // R33
 			return seen
 		})
 		if !forbidden(err) {
-			t.Errorf("%s: %v", path, err)
+			t.Errorf("%s: Watch: got %v, want a refusal as forbidden", path, err)
 		}
 	}
 	// A client with a workspace token cannot continue a watch that a client with full access
@@ -343,7 +343,7 @@ func TestWorkspaceTokenLimitsWatches(t *testing.T) { // R33
 		}
 		return nil
 	}); err != seen {
-		t.Fatal(err)
+		t.Fatalf("Watch: got %v, want err %v", err, seen)
 	}
 	a.put(mine+"/meanwhile", "x")
 	for _, x := range []struct {
@@ -434,12 +434,12 @@ func TestWorkspaceTokenLimitsForwards(t *testing.T) { // R33
 	}
 	for to, want := range map[string]string{mine + "/in.sock": "inside", "~/in.sock": "inside", fmt.Sprint(port): "port"} {
 		if got, err := said(to); err != nil || got != want {
-			t.Errorf("%s: %q, %v", to, got, err)
+			t.Errorf("%s: said(to): got %q, error %v; want %v and no error", to, got, err, want)
 		}
 	}
 	for _, to := range []string{a.dir + "/out.sock", mine + "/away.sock", mine + "/up/out.sock", mine + "/../../out.sock", "~/../../out.sock", a.dir + "/none.sock", mine + "/file", "~/"} {
 		if got, err := said(to); !forbidden(err) {
-			t.Errorf("%s: %q, %v", to, got, err)
+			t.Errorf("%s: forward: got %q, error %v; want a refusal as forbidden", to, got, err)
 		}
 	}
 	if conn, err := client(a.all).Forward(ctx, a.dir+"/out.sock"); err != nil {
@@ -458,7 +458,7 @@ func TestWorkspaceTokenLimitsForwards(t *testing.T) { // R33
 	a.startSwapping(mine)
 	for range 300 {
 		if got, err := said("~/swap/out.sock"); got == "outside" {
-			t.Fatal(err)
+			t.Fatalf(`said("~/swap/out.sock"): got %v, want anything but "outside"`, err)
 		}
 	}
 }
@@ -485,7 +485,7 @@ func TestTokenOfRemovedWorkspaceOpensNothing(t *testing.T) { // R31
 		"forward": func() error { _, err := c.Forward(ctx, port); return err }(),
 	} {
 		if !forbidden(err) {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("%s: token of a removed workspace: got %v, want a refusal as forbidden", name, err)
 		}
 	}
 }

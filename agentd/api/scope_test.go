@@ -112,18 +112,18 @@ func TestWorkspaceTokenIsLimitedToItsWorkspace(t *testing.T) { // R31, R33
 		{"PATCH", wire.PathStatus, "", 403},
 	} {
 		if w := a.ask(a.mine, c.method, c.path, c.body); w.Code != c.want {
-			t.Errorf("%s %s: %d %s", c.method, c.path, w.Code, w.Body)
+			t.Errorf("%s %s: ask: got status %d, body %s; want status %v", c.method, c.path, w.Code, w.Body, c.want)
 		}
 	}
 	var list wire.Sessions
 	if err := json.Unmarshal(a.ask(a.mine, "GET", wire.PathSessions, "").Body.Bytes(), &list); err != nil || len(list.Sessions) != 1 || list.Sessions[0].Workspace != "mine" {
-		t.Errorf("%+v, %v", list, err)
+		t.Errorf(`json.Unmarshal: got list %+v, error %v; want 1 entry in list.Sessions, list.Sessions[0].Workspace = "mine" and no error`, list, err)
 	}
 	if err := json.Unmarshal(a.ask(a.all, "GET", wire.PathSessions, "").Body.Bytes(), &list); err != nil || len(list.Sessions) != 2 {
-		t.Errorf("%+v, %v", list, err)
+		t.Errorf("json.Unmarshal: got list %+v, error %v; want 2 list.Sessions and no error", list, err)
 	}
 	if w := a.ask(a.all, "GET", wire.PathWorkspaces, ""); w.Code != 200 || strings.Count(w.Body.String(), `"path"`) != 2 {
-		t.Errorf("%d %s", w.Code, w.Body)
+		t.Errorf("GET PathWorkspaces: got status %d, body %s; want status 200 and two paths", w.Code, w.Body)
 	}
 }
 
@@ -140,7 +140,7 @@ func TestWorkspaceTokenReachesOnlyItsFilesAndBinds(t *testing.T) { // R33
 		"file": "mine", "~/file": "mine", mine + "/file": "mine", mine + "//./file": "mine", a.bound + "/file": "bound",
 	} {
 		if w := a.ask(a.mine, "GET", file(p), ""); w.Code != 200 || w.Body.String() != want {
-			t.Errorf("%s: %d %s", p, w.Code, w.Body)
+			t.Errorf("%s: GET request: got status %d, body %s; want status 200 and body %v", p, w.Code, w.Body, want)
 		}
 	}
 	for _, p := range []string{
@@ -173,7 +173,7 @@ func TestWorkspaceTokenReachesOnlyItsFilesAndBinds(t *testing.T) { // R33
 		t.Fatal(err)
 	}
 	if w := a.ask(a.mine, "GET", file("secret"), ""); w.Code/100 != 4 {
-		t.Errorf("%d %s", w.Code, w.Body)
+		t.Errorf("GET request: got status %d, body %s; want w.Code / 100 = 4", w.Code, w.Body)
 	}
 }
 
@@ -204,7 +204,7 @@ func TestFileRequestsCannotEscapeByRace(t *testing.T) { // R33
 		a.ask(a.mine, "DELETE", wire.PathFiles+url.PathEscape("swap"), "")
 	}
 	if b, err := os.ReadFile(a.dir + "/secret"); err != nil || string(b) != "secret" {
-		t.Errorf("%q, %v", b, err)
+		t.Errorf("file outside the workspace: got %q, error %v; want it unchanged", b, err)
 	}
 }
 
@@ -212,13 +212,13 @@ func TestFileRequestsCannotEscapeByRace(t *testing.T) { // R33
 func TestRemovingWorkspaceRevokesItsTokens(t *testing.T) { // R31
 	a := newScopeTest(t)
 	if w := a.ask(a.all, "DELETE", wire.PathWorkspaces+"/mine", ""); w.Code != 200 {
-		t.Fatal(w.Code, w.Body)
+		t.Fatalf("DELETE request: got status %v, body %v; want status 200", w.Code, w.Body)
 	}
 	if w := a.ask(a.mine, "GET", wire.PathStatus, ""); w.Code != 401 {
-		t.Errorf("%d %s", w.Code, w.Body)
+		t.Errorf("GET PathStatus: got status %d, body %s; want status 401", w.Code, w.Body)
 	}
 	if w := a.ask(a.all, "GET", wire.PathStatus, ""); w.Code != 200 {
-		t.Errorf("%d %s", w.Code, w.Body)
+		t.Errorf("GET PathStatus: got status %d, body %s; want status 200", w.Code, w.Body)
 	}
 }
 

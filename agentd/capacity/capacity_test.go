@@ -64,7 +64,7 @@ func TestLastDoesNotWaitForMeasurement(t *testing.T) { // R17
 	r, _ := reader(&wire.Capacity{CPUs: 2})
 	r.Measure = func() (wire.Capacity, error) { return *r.Last(), nil } // deadlocks if Last waits for the measurement
 	if r.Read(); r.Last().CPUs != 2 {
-		t.Fatal(r.Last())
+		t.Fatalf("Last: got %v, want 2 CPUs", r.Last())
 	}
 }
 
@@ -81,11 +81,11 @@ func TestReaderRestsAfterWorkHasEnded(t *testing.T) {
 		sessions.Store(1)
 		r.WorkStarted()
 		if time.Sleep(busyEvery + 1); r.Last().Sessions != 1 {
-			t.Fatal(r.Last())
+			t.Fatalf("Last: got %v, want 1 session", r.Last())
 		}
 		sessions.Store(0)
 		if time.Sleep(time.Hour); r.Last().Sessions != 0 || reads.Load() != 3 {
-			t.Fatal(r.Last(), reads.Load())
+			t.Fatalf("Last after the work ended: got %v, %v; want no sessions and 3 reads", r.Last(), reads.Load())
 		}
 	})
 }

@@ -217,17 +217,17 @@ func TestFullDiskKeepsKeyAndCertificate(t *testing.T) { // R21
 	}
 	d.full = true
 	if _, err := s.Stage(now); err == nil || s.Status().Problem == "" || s.Next() != nil {
-		t.Error(err, s.Status())
+		t.Errorf("Stage on a full disk: got error %v, %v; want an error, a reported problem and nothing staged", err, s.Status())
 	}
 	if _, err := s.Certified(s.Current(), a.answer(t, h, now.Add(time.Hour), time.Hour), "https://plane.example"); err == nil {
 		t.Error("a certificate that is not on disk is used")
 	}
 	if c := s.Current(); !c.Same(h) || !c.Expires.Equal(now.Add(time.Hour)) {
-		t.Errorf("%+v", c)
+		t.Errorf("Current: got %+v, want the same credential, expiring in an hour", c)
 	}
 	d.full = false
 	if _, err := s.Stage(now); err != nil || s.Status().Problem != "" {
-		t.Error(err, s.Status())
+		t.Errorf("Stage: got error %v, %v; want no error and no problem", err, s.Status())
 	}
 }
 
@@ -270,7 +270,7 @@ func TestOddTimesOfCertificateCauseNoCrash(t *testing.T) {
 	answer := a.answer(t, h, now, century)
 	answer.IssuedAt = now.In(time.FixedZone("", 24*60*60))
 	if _, err := s.Certified(h, answer, "https://plane.example"); err != nil || !d.open().Next().IssuedAt.Equal(now) {
-		t.Error(err)
+		t.Errorf("Certified: got %v, want no error and a certificate issued now", err)
 	}
 
 	// Package x509 writes only UTC, so replace the expiry by hand. The machine does not verify the signature.
@@ -285,7 +285,7 @@ func TestOddTimesOfCertificateCauseNoCrash(t *testing.T) {
 	block.Bytes, _ = asn1.Marshal(cert)
 	answer.Chain, answer.IssuedAt = string(pem.EncodeToMemory(block)), time.Date(9999, 12, 31, 0, 0, 0, 0, time.UTC)
 	if _, err := s.Certified(h, answer, "https://plane.example"); err == nil || !strings.Contains(err.Error(), "invalid date") {
-		t.Error(err)
+		t.Errorf(`Certified: got %v, want an error containing "invalid date"`, err)
 	}
 }
 
@@ -331,7 +331,7 @@ func TestStoredCertificateOfHostilePlaneIsReplaced(t *testing.T) { // R27
 		d.files[CurrentFile] = b
 		s := d.open()
 		if n := s.Current(); !n.Same(h) || !s.Due(n, now, "https://plane.example") || len(s.Status().Damaged) > 0 {
-			t.Errorf("%s: %+v, %+v", name, n, s.Status())
+			t.Errorf("%s: Current: got %+v, %+v; want the same credential, due for renewal and undamaged", name, n, s.Status())
 		}
 	}
 }

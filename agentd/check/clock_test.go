@@ -144,7 +144,7 @@ func TestClockProblemLastsUntilPlaneAnswers(t *testing.T) { // R22, R27, R30
 		h.change(func() { h.ahead = time.Hour })
 		time.Sleep(wakeEvery + time.Second)
 		if s := l.ClockProblem(); s != "" || !l.Status().OK {
-			t.Errorf("%q, %+v", s, l.Status())
+			t.Errorf("ClockProblem: got %q, %+v; want no problem and an OK status", s, l.Status())
 		}
 	})
 }

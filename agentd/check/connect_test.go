@@ -17,7 +17,7 @@ func TestFurtherConnectionPresentsAcceptedCredential(t *testing.T) { // R27
 				t.Fatal(err)
 			}
 			if _, err := c.Check(t.Context(), cred, wire.CheckHeader{}, nil); err != nil {
-				t.Errorf("%s: %v", kind, err)
+				t.Errorf("%s: Check failed: %v", kind, err)
 			}
 			c.Close()
 			if c, cred, err = l.Share(); err != nil {

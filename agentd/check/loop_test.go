@@ -315,7 +315,7 @@ func TestLastCheckHasOwnDeadlineAndIgnoresFloor(t *testing.T) { // R10, R11
 		defer p.mu.Unlock()
 		last := p.bodies[len(p.bodies)-1].Lifecycle
 		if last.State != wire.SaidStopping || last.Reason == nil || *last.Reason != wire.ReasonSignal {
-			t.Errorf("%+v", last)
+			t.Errorf("got last %+v, want last.State = wire.SaidStopping, last.Reason set and *last.Reason = wire.ReasonSignal", last)
 		}
 	})
 }
@@ -408,9 +408,9 @@ func TestCheckBodySizeIsLimited(t *testing.T) {
 func TestLongBlockerTextIsCutBetweenWords(t *testing.T) { // R18
 	text := strings.Repeat("word ", wire.MaxBlockerText/5-1) + "192.0.2.9:22 and more"
 	if got := clip(text); len(got) > wire.MaxBlockerText || !strings.HasSuffix(got, "word …") {
-		t.Errorf("%q", got)
+		t.Errorf(`clip(text): got %q, want len(got) at most wire.MaxBlockerText and text ending in "word …"`, got)
 	}
 	if got := clip(strings.Repeat("x", 2*wire.MaxBlockerText)); got != "…" {
-		t.Errorf("%q", got)
+		t.Errorf(`clip: got %q, want "…"`, got)
 	}
 }

@@ -338,7 +338,7 @@ func TestNoCheckIsMissedWhileMTLSListenerIsUnreachable(t *testing.T) { // R17, R
 			}
 		})
 		if p := l.CertificateProblem(); p != "" {
-			t.Error(p)
+			t.Errorf(`CertificateProblem: got %q, want ""`, p)
 		}
 	})
 }

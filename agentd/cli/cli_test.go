@@ -22,16 +22,16 @@ func TestEnrollNamesMissingSignerFile(t *testing.T) {
 	exit := Main([]string{"agentd", "enroll", "--plane", "https://plane.example", "--data", filepath.Join(t.TempDir(), "data")},
 		command.IO{Stdin: strings.NewReader(""), Stdout: io.Discard, Stderr: &errOut, Getenv: os.Getenv}, "1")
 	if exit != fault.Usage || !strings.Contains(errOut.String(), "hint: copy the public key") {
-		t.Error(exit, errOut.String())
+		t.Errorf("Main: got exit %v, %q; want a usage error with a hint to copy the public key", exit, errOut.String())
 	}
 }
 
 func TestLockErrorNamesOtherEnrollOnlyIfThereIsOne(t *testing.T) {
 	if err := lockError(syscall.EWOULDBLOCK, "/d"); fault.Of(err).Code != wire.CodeConflict {
-		t.Error(err)
+		t.Errorf(`lockError(syscall.EWOULDBLOCK, "/d"): got %v, want code wire.CodeConflict`, err)
 	}
 	if err := lockError(syscall.ENOLCK, "/d"); !errors.Is(err, syscall.ENOLCK) || strings.Contains(err.Error(), "running") {
-		t.Error(err)
+		t.Errorf(`lockError(syscall.ENOLCK, "/d"): got %v, want syscall.ENOLCK and an error without "running"`, err)
 	}
 }
 
@@ -42,7 +42,7 @@ func TestMakeDataCreatesLogDirectory(t *testing.T) {
 	}
 	for _, dir := range []string{data, filepath.Join(data, agentpath.LogDir)} {
 		if st, err := os.Stat(dir); err != nil || st.Mode().Perm() != 0o700 {
-			t.Error(dir, st, err)
+			t.Errorf("os.Stat(dir): got dir %v, %v, error %v; want mode 0700 and no error", dir, st, err)
 		}
 	}
 }
@@ -79,7 +79,7 @@ func (unreadable) Read(string) ([]byte, error) { return nil, syscall.EIO }
 func TestEnrollDoesNotTakeUnreadableCredentialForMissing(t *testing.T) { // R6
 	creds := credential.Open(unreadable{})
 	if _, err := admitted(creds, "https://plane.example", false); err == nil || fault.Of(err).Code != "credential_unreadable" {
-		t.Error(err)
+		t.Errorf(`admitted: got %v, want an error with code "credential_unreadable"`, err)
 	}
 	if m, err := admitted(creds, "https://plane.example", true); m != "" || err != nil {
 		t.Errorf("with --replace: %q, %v", m, err)

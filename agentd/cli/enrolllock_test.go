@@ -18,7 +18,7 @@ func installCanLock(t *testing.T, data string) bool {
 	out, _ := shell.CombinedOutput()
 	err := lock.Outcome(shell.ProcessState.ExitCode(), string(out))
 	if err != nil && fault.Of(err).Code != lock.CodeHeld {
-		t.Fatal(err)
+		t.Fatalf("taking the lock: got %v, want success or a held lock", err)
 	}
 	return err == nil
 }

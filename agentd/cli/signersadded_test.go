@@ -12,6 +12,6 @@ func TestKeyForOtherMachinesIsNotCalledAdded(t *testing.T) {
 	}
 	got := countingOn("here", []wire.Signer{{Comment: "dana"}, {Comment: "stu", Limits: on("there")}, {Comment: "ira", Limits: on("here")}})
 	if len(got) != 2 || got[1].Comment != "ira" {
-		t.Error(got)
+		t.Errorf(`countingOn: got %v, want 2 entries and got[1].Comment = "ira"`, got)
 	}
 }

@@ -52,7 +52,7 @@ func TestSleepAndClockStepAreDistinguished(t *testing.T) { // R27
 	} {
 		v.move()
 		if got := w.Look(); got != v.want {
-			t.Errorf("%s: %+v", v.name, got)
+			t.Errorf("%s: Look: got %+v, want %+v", v.name, got, v.want)
 		} else if got.Matters() != (v.want != Change{}) {
 			t.Errorf("%s matters: %t", v.name, got.Matters())
 		}
@@ -64,7 +64,7 @@ func TestSmallClockStepDelaysNothing(t *testing.T) {
 	w := New(h.source())
 	h.set(9 * time.Second)
 	if c := w.Look(); c.Matters() || w.Hold(Settle) != 0 {
-		t.Errorf("%+v", c)
+		t.Errorf("small clock step: got %+v, want it to be ignored", c)
 	}
 }
 
@@ -131,7 +131,7 @@ func TestClockStepDoesNotChangeElapsed(t *testing.T) {
 	h.run(time.Minute)
 	h.sleep(time.Hour)
 	if d := w.Elapsed() - before; d != time.Hour+time.Minute {
-		t.Errorf("%v", d)
+		t.Errorf("elapsed time: got %v, want 1h1m", d)
 	}
 }
 

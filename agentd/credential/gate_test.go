@@ -85,7 +85,7 @@ func versionIn(t *testing.T, dir, name string) int64 {
 		t.Fatal(err)
 	}
 	if st, err := os.Stat(filepath.Join(dir, name)); err != nil || st.Mode().Perm() != 0o600 {
-		t.Errorf("%s: %v, %v", name, st.Mode(), err)
+		t.Errorf("%s: os.Stat: got mode %v, error %v; want mode 0600 and no error", name, st.Mode(), err)
 	}
 	return v.Version
 }
@@ -108,10 +108,10 @@ func TestGateTokenIsReplacedAfterItsSuccessorWorks(t *testing.T) { // R26
 	s, fs, c, dir := gatedStore(t, gateOf(1))
 	g := &gatePlane{to: c.Secret.Digest(), gives: gateOf(2)}
 	if moved, err := s.AdvanceGate(t.Context(), g, c, 0); moved || err != nil || len(g.asked) != 0 {
-		t.Fatal(moved, err, g.asked)
+		t.Fatalf("AdvanceGate(g, c, 0): got moved %v, error %v, g.asked %v; want moved = false, no error and empty g.asked", moved, err, g.asked)
 	}
 	if moved, err := s.AdvanceGate(t.Context(), g, c, 2); !moved || err != nil {
-		t.Fatal(moved, err)
+		t.Fatalf("AdvanceGate(g, c, 2): got moved %v, error %v; want moved = true and no error", moved, err)
 	}
 	presents(t, s, 2)
 	if versionIn(t, dir, GateFile) != 1 || versionIn(t, dir, gateNextFile) != 2 {
@@ -122,11 +122,11 @@ func TestGateTokenIsReplacedAfterItsSuccessorWorks(t *testing.T) { // R26
 	presents(t, s, 2)
 	s.GateAccepted(1) // the plane accepts the earlier version, which does not show that it accepts the new one
 	if _, err := s.AdvanceGate(t.Context(), g, c, 0); err != nil || versionIn(t, dir, GateFile) != 1 {
-		t.Fatal(err)
+		t.Fatalf("AdvanceGate(g, c, 0): got %v, want no error and version 1 on disk", err)
 	}
 	s.GateAccepted(2)
 	if moved, err := s.AdvanceGate(t.Context(), g, c, 0); moved || err != nil {
-		t.Fatal(moved, err)
+		t.Fatalf("AdvanceGate(g, c, 0): got moved %v, error %v; want moved = false and no error", moved, err)
 	}
 	if versionIn(t, dir, GateFile) != 2 || versionIn(t, dir, gateNextFile) != 0 {
 		t.Fatal("the old token still exists")
@@ -139,21 +139,21 @@ func TestFullDiskKeepsWorkingGateToken(t *testing.T) { // R21, R26
 	g := &gatePlane{to: c.Secret.Digest(), gives: gateOf(2)}
 	fs.full = true
 	if moved, err := s.AdvanceGate(t.Context(), g, c, 2); moved || err == nil {
-		t.Fatal(moved, err)
+		t.Fatalf("AdvanceGate(g, c, 2): got moved %v, error %v; want moved = false and an error", moved, err)
 	}
 	presents(t, s, 1)
 	if st := s.Status(); !strings.Contains(st.Problem, "gate token") {
-		t.Fatalf("%+v", st)
+		t.Fatalf(`Status: got %+v, want st.Problem containing "gate token"`, st)
 	}
 	fs.full = false
 	if moved, err := s.AdvanceGate(t.Context(), g, c, 2); !moved || err != nil || s.Status().Problem != "" {
-		t.Fatal(moved, err, s.Status())
+		t.Fatalf("AdvanceGate(g, c, 2): got moved %v, error %v, %v; want a move without an error or a problem", moved, err, s.Status())
 	}
 	// Promoting an accepted token needs no disk space.
 	fs.full = true
 	s.GateAccepted(2)
 	if _, err := s.AdvanceGate(t.Context(), g, c, 0); err != nil || versionIn(t, dir, GateFile) != 2 {
-		t.Fatal(err)
+		t.Fatalf("AdvanceGate(g, c, 0): got %v, want no error and version 2 on disk", err)
 	}
 }
 
@@ -166,7 +166,7 @@ func TestWithdrawnGateTokenIsRemoved(t *testing.T) { // R26
 		t.Fatal(err)
 	}
 	if moved, err := s.AdvanceGate(t.Context(), g, c, 1); !moved || err != nil || len(g.asked) != 1 {
-		t.Fatal(moved, err, g.asked)
+		t.Fatalf("AdvanceGate(g, c, 1): got moved %v, error %v, g.asked %v; want moved = true, no error and 1 entry in g.asked", moved, err, g.asked)
 	}
 	presents(t, s, 1)
 	if s.AdvanceGate(t.Context(), g, c, 0); versionIn(t, dir, gateNextFile) != 2 {
@@ -174,7 +174,7 @@ func TestWithdrawnGateTokenIsRemoved(t *testing.T) { // R26
 	}
 	s.GateAccepted(1)
 	if _, err := s.AdvanceGate(t.Context(), g, c, 0); err != nil || versionIn(t, dir, gateNextFile) != 0 || versionIn(t, dir, GateFile) != 1 {
-		t.Fatal(err)
+		t.Fatalf("AdvanceGate(g, c, 0): got %v, want no error, version 1 on disk and no staged token", err)
 	}
 	presents(t, s, 1)
 }
@@ -187,7 +187,7 @@ func TestSeekGateFindsCurrentToken(t *testing.T) { // R26
 			s, _, c, dir := gatedStore(t, loaded)
 			g := &gatePlane{to: c.Secret.Digest(), gives: gateOf(5)}
 			if moved, err := s.SeekGate(t.Context(), g); !moved || err != nil {
-				t.Fatal(moved, err)
+				t.Fatalf("SeekGate: got moved %v, error %v; want moved = true and no error", moved, err)
 			}
 			presents(t, s, 5)
 			if !slices.Contains(g.asked, 5) || versionIn(t, dir, gateNextFile) != 5 {
@@ -196,7 +196,7 @@ func TestSeekGateFindsCurrentToken(t *testing.T) { // R26
 			// The machine now has the current token, so the token cannot be the reason for a
 			// refusal.
 			if moved, err := s.SeekGate(t.Context(), g); moved || err != nil {
-				t.Fatal(moved, err)
+				t.Fatalf("SeekGate: got moved %v, error %v; want moved = false and no error", moved, err)
 			}
 		})
 	}
@@ -205,7 +205,7 @@ func TestSeekGateFindsCurrentToken(t *testing.T) { // R26
 	s, _, c, _ := gatedStore(t, gateOf(5))
 	g := &gatePlane{to: c.Secret.Digest(), gives: gateOf(5)}
 	if moved, err := s.SeekGate(t.Context(), g); !moved || err != nil {
-		t.Fatal(moved, err)
+		t.Fatalf("SeekGate: got moved %v, error %v; want moved = true and no error", moved, err)
 	}
 	if _, p := s.Plane(); *p != *g.gives {
 		t.Error("the altered token is still presented")
@@ -223,13 +223,13 @@ func TestUnansweredSeekTriesOtherToken(t *testing.T) { // R26
 	}
 	for _, want := range []int64{1, 2, 1} {
 		if moved, err := s.SeekGate(t.Context(), &gatePlane{err: errors.New("no route")}); !moved || err == nil {
-			t.Fatal(moved, err)
+			t.Fatalf("SeekGate: got moved %v, error %v; want moved = true and an error", moved, err)
 		}
 		presents(t, s, want)
 	}
 	// If the plane requires no gate token, the gate token cannot be the reason for the refusal.
 	if moved, err := s.SeekGate(t.Context(), &gatePlane{to: c.Secret.Digest()}); moved || err != nil {
-		t.Fatal(moved, err)
+		t.Fatalf("SeekGate: got moved %v, error %v; want moved = false and no error", moved, err)
 	}
 	presents(t, s, 1)
 }
@@ -239,7 +239,7 @@ func TestMalformedGateTokenIsRefused(t *testing.T) {
 	for _, value := range []string{"", "short", "with a blank in it, and long enough", "line\nbreaks-that-would-be-two-headers", strings.Repeat("x", 300)} {
 		g := &gatePlane{to: c.Secret.Digest(), gives: &wire.CredentialGate{Version: 2, Value: value}}
 		if moved, err := s.AdvanceGate(t.Context(), g, c, 2); moved || err == nil || value != "" && strings.Contains(err.Error(), value) {
-			t.Errorf("%q: %v, %v", value, moved, err)
+			t.Errorf("%q: AdvanceGate(g, c, 2): got moved %v, error %v; want no move and an error that does not reveal the token", value, moved, err)
 		}
 	}
 	if presents(t, s, 1); versionIn(t, dir, gateNextFile) != 0 {
@@ -259,7 +259,7 @@ func TestDamagedStagedGateTokenIsIgnored(t *testing.T) { // R26
 	s = Open(fs)
 	presents(t, s, 1)
 	if moved, err := s.AdvanceGate(t.Context(), g, c, 2); !moved || err != nil || versionIn(t, dir, gateNextFile) != 2 {
-		t.Fatal(moved, err)
+		t.Fatalf("AdvanceGate(g, c, 2): got moved %v, error %v; want a move and version 2 staged", moved, err)
 	}
 }
 
@@ -311,10 +311,10 @@ func TestReloadReadsGateToken(t *testing.T) { // R26
 	s.Reload()
 	presents(t, s, 0)
 	if st := s.Status(); len(st.Damaged) != 1 {
-		t.Errorf("%+v", st)
+		t.Errorf("Status: got %+v, want 1 entry in st.Damaged", st)
 	}
 	if moved, err := s.SeekGate(t.Context(), g); !moved || err != nil {
-		t.Fatal(moved, err)
+		t.Fatalf("SeekGate: got moved %v, error %v; want moved = true and no error", moved, err)
 	}
 	presents(t, s, 3)
 }

@@ -25,7 +25,7 @@ func rotatedOnce(t *testing.T) (*disk, *Store, *server) {
 		once(t, s, p, nil)
 	}
 	if p.gen != 2 || s.Status().Generation != 2 {
-		t.Fatal(p.gen, s.Status())
+		t.Fatalf("after one rotation: got p.gen %v, %v; want generation 2 on both sides", p.gen, s.Status())
 	}
 	return d, s, p
 }
@@ -53,7 +53,7 @@ func onDisk(t *testing.T, d *disk, name string) *Credential {
 	}
 	c, err := decode([]byte(f.data))
 	if err != nil {
-		t.Fatal(name, err)
+		t.Fatalf("decode failed: name %v, %v", name, err)
 	}
 	return c
 }
@@ -94,7 +94,7 @@ func TestUnreadableFileKeepsCredentialInMemory(t *testing.T) { // R21
 	s.Reload()
 	plane, gate := s.Plane()
 	if plane == nil || gate == nil {
-		t.Fatal(plane, gate, s.Status().Damaged)
+		t.Fatalf("Plane: got plane %v, gate %v, %v; want plane set and gate set", plane, gate, s.Status().Damaged)
 	}
 	for _, err := range []error{syscall.EMFILE, syscall.EIO, syscall.EACCES} {
 		d.unread = err
@@ -115,7 +115,7 @@ func TestUnreadableFileKeepsCredentialInMemory(t *testing.T) { // R21
 	d.unread = nil
 	once(t, s, p, nil)
 	if st := s.Status(); len(st.Damaged) != 0 || st.State != wire.CredentialOK {
-		t.Fatalf("%+v", st)
+		t.Fatalf("Status: got %+v, want empty st.Damaged and st.State = wire.CredentialOK", st)
 	}
 }
 
@@ -135,7 +135,7 @@ func TestDeletedCredentialIsWrittenBack(t *testing.T) { // R21
 			want := s.Status().Generation
 			c, _ := s.Present()
 			if code := p.use(c.Secret.Digest()); code != "" {
-				t.Fatal(code)
+				t.Fatalf(`use: got %q, want ""`, code)
 			}
 			s.Accepted(c, time.Now())
 			harm(d, name)
@@ -148,7 +148,7 @@ func TestDeletedCredentialIsWrittenBack(t *testing.T) { // R21
 			}
 			d.full = false
 			if _, err := s.Advance(context.Background(), p, nil); err != nil || s.Status().Problem != "" {
-				t.Fatal(name, what, err, s.Status())
+				t.Fatalf("Advance: got name %v, what %v, error %v, %v; want no error and no problem", name, what, err, s.Status())
 			}
 			if got := onDisk(t, d, CurrentFile); !got.is(&c) || got.Generation != want {
 				t.Errorf("%s %s: it was not written back", name, what)
@@ -175,7 +175,7 @@ func TestDeletedStagedSecretIsRestored(t *testing.T) { // R21
 	d.now[NextFile].data = "torn"
 	s.Accepted(c, time.Now())
 	if moved, err := s.Advance(context.Background(), p, &asked); !moved || err != nil {
-		t.Fatal(moved, err)
+		t.Fatalf("Advance: got moved %v, error %v; want moved = true and no error", moved, err)
 	}
 	if got := onDisk(t, d, NextFile); first == nil || !got.is(first) || p.next != first.Secret.Digest() {
 		t.Fatal("another secret was staged in its place")

@@ -14,7 +14,7 @@ func TestRootsThatWereMissedAtThePreviousURLAreAccepted(t *testing.T) { // R26
 	c, _ := s.Present()
 	plane := statements{wire.MaterialURL: signed(t, dana, wire.NamespaceMaterial, movedTo(2, placeB, placeA))}
 	if moved, err := s.AdvancePlane(t.Context(), plane, c, wants(wire.MaterialURL, 2), works); !moved {
-		t.Fatal(err)
+		t.Fatalf("AdvancePlane: got %v, want moved = true", err)
 	}
 	p, _ := s.Plane()
 	missed := signed(t, dana, wire.NamespaceMaterial, trusting(2, rootPEM(t, true), placeA))
@@ -27,7 +27,7 @@ func TestRootsThatWereMissedAtThePreviousURLAreAccepted(t *testing.T) { // R26
 		"a new URL for the previous plane": movedTo(3, placeC, placeA),
 	} {
 		if _, err := s.apply(*p, signed(t, dana, wire.NamespaceMaterial, st)); !errors.Is(err, errOther) {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("%s: apply: got %v, want errOther", name, err)
 		}
 	}
 	s.replacedAt = time.Unix(0, 0).Add(-2 * clockSlack)

@@ -131,7 +131,7 @@ func TestNewMachineDropsRetiredRoot(t *testing.T) { // R26
 	s, _ := movable(t, dana)
 	installed := Plane{URL: placeB, RootsPEM: retired + current}
 	if p, err := s.apply(installed, signed(t, dana, wire.NamespaceMaterial, trusting(2, current, placeA))); err != nil || p.RootsPEM != current {
-		t.Error(p, err)
+		t.Errorf("apply: got %+v, error %v; want RootsPEM = %v and no error", p, err, current)
 	}
 	if _, err := s.apply(installed, signed(t, dana, wire.NamespaceMaterial, trusting(2, current+rootPEM(t, true), placeA))); err != errOther {
 		t.Errorf("a statement for another URL adds a root: %v", err)
@@ -148,7 +148,7 @@ func TestSignedStatementsChangePlane(t *testing.T) { // R26, R37
 	for _, kind := range []string{wire.MaterialURL, wire.MaterialTrust} {
 		moved, err := s.AdvancePlane(t.Context(), plane, c, wants(kind, 2), works)
 		if !moved || err != nil {
-			t.Fatal(kind, moved, err)
+			t.Fatalf("AdvancePlane: got kind %v, moved %v, error %v; want moved = true and no error", kind, moved, err)
 		}
 	}
 	p, _ := s.Plane()
@@ -157,13 +157,13 @@ func TestSignedStatementsChangePlane(t *testing.T) { // R26, R37
 	}
 	// A version that the machine already has is not fetched again.
 	if moved, err := s.AdvancePlane(t.Context(), statements{}, c, map[string]int64{wire.MaterialURL: 2, wire.MaterialTrust: 2}, nil); moved || err != nil {
-		t.Fatal(moved, err)
+		t.Fatalf("AdvancePlane: got moved %v, error %v; want moved = false and no error", moved, err)
 	}
 	// If a newer statement names the URL that is already in use, the machine accepts the statement without testing
 	// the URL.
 	plane[wire.MaterialURL] = signed(t, dana, wire.NamespaceMaterial, movedTo(3, placeB, placeB))
 	if moved, err := s.AdvancePlane(t.Context(), plane, c, wants(wire.MaterialURL, 3), nil); !moved || err != nil {
-		t.Fatal(moved, err)
+		t.Fatalf("AdvancePlane: got moved %v, error %v; want moved = true and no error", moved, err)
 	}
 }
 
@@ -224,7 +224,7 @@ func TestInvalidStatementsChangeNothing(t *testing.T) { // R26, R37
 		c, _ := s.Present()
 		d.now[SignersFile].data = `command="id" ` + d.now[SignersFile].data
 		if moved, err := s.AdvancePlane(t.Context(), statements{wire.MaterialURL: sign(good)}, c, wants(wire.MaterialURL, 2), works); moved || err == nil {
-			t.Fatal(moved, err)
+			t.Fatalf("AdvancePlane: got moved %v, error %v; want moved = false and an error", moved, err)
 		}
 	})
 	t.Run("removed signer", func(t *testing.T) {
@@ -232,22 +232,22 @@ func TestInvalidStatementsChangeNothing(t *testing.T) { // R26, R37
 		c, _ := s.Present()
 		setSigners(d, gone)
 		if moved, err := s.AdvancePlane(t.Context(), statements{wire.MaterialURL: sign(good)}, c, wants(wire.MaterialURL, 2), works); moved || !errors.Is(err, artifact.ErrUntrusted) {
-			t.Fatal(moved, err)
+			t.Fatalf("AdvancePlane: got moved %v, error %v; want moved = false and artifact.ErrUntrusted", moved, err)
 		}
 		setSigners(d)
 		if moved, err := s.move(t.Context(), sign(good), works); moved || !errors.Is(err, errNoSigners) {
-			t.Fatal(moved, err)
+			t.Fatalf("move: got moved %v, error %v; want moved = false and errNoSigners", moved, err)
 		}
 	})
 	t.Run("replayed", func(t *testing.T) {
 		s, _ := movable(t, dana)
 		for _, st := range []wire.Statement{good, movedTo(3, placeA, placeA, placeB)} {
 			if moved, err := s.move(t.Context(), sign(st), works); !moved || err != nil {
-				t.Fatal(moved, err)
+				t.Fatalf("move: got moved %v, error %v; want moved = true and no error", moved, err)
 			}
 		}
 		if moved, err := s.move(t.Context(), sign(good), works); moved || !errors.Is(err, errOlder) {
-			t.Fatal(moved, err)
+			t.Fatalf("move: got moved %v, error %v; want moved = false and errOlder", moved, err)
 		}
 	})
 }
@@ -269,39 +269,39 @@ func TestUnreachableNewPlaneIsRolledBack(t *testing.T) { // R26
 			return dead
 		})
 		if moved || err != nil && !errors.Is(err, dead) || d.now[PlaneFile].data != before || d.now[nextPlaneFile] != nil {
-			t.Fatal(moved, err)
+			t.Fatalf("AdvancePlane: got moved %v, error %v; want no move and unchanged plane files", moved, err)
 		}
 	}
 	if tried < 4 || tried > 8 {
 		t.Fatalf("%d trials in 100 checks", tried)
 	}
 	if words := s.Status().Refused; !strings.Contains(words, "rolled back") {
-		t.Fatal(words)
+		t.Fatalf(`words = %q, want text containing "rolled back"`, words)
 	}
 	// When the plane no longer asks for a new version, no problem is reported.
 	if _, err := s.AdvancePlane(t.Context(), plane, c, nil, works); err != nil || s.Status().Refused != "" {
-		t.Fatal(err, s.Status())
+		t.Fatalf("AdvancePlane: got error %v, %v; want no error and no refusal", err, s.Status())
 	}
 	if moved, err := s.AdvancePlane(t.Context(), plane, c, wants(wire.MaterialURL, 2), works); !moved || err != nil {
-		t.Fatal(moved, err)
+		t.Fatalf("AdvancePlane: got moved %v, error %v; want moved = true and no error", moved, err)
 	}
 	// The new plane does not answer any more, and the previous one distributes a newer statement.
 	plane[wire.MaterialURL] = signed(t, dana, wire.NamespaceMaterial, movedTo(3, placeA, placeA, placeB))
 	if s.Previous().URL != placeA {
-		t.Fatalf("%+v", s.Previous())
+		t.Fatalf("previous plane: got %+v, want the first URL", s.Previous())
 	}
 	unreachable := func(context.Context, Plane, *wire.Material) error { return errors.New("unreachable") }
 	if moved, err := s.SeekPlane(t.Context(), plane, unreachable); moved || err == nil { // this must not delay the next try
 		t.Fatalf("moved %t, %v", moved, err)
 	}
 	if moved, err := s.SeekPlane(t.Context(), plane, works); !moved || err != nil {
-		t.Fatal(moved, err)
+		t.Fatalf("SeekPlane: got moved %v, error %v; want moved = true and no error", moved, err)
 	}
 	if p, _ := s.Plane(); *p != (Plane{placeA, "system", 3, 0}) {
-		t.Fatalf("%+v", p)
+		t.Fatalf("Plane: got %+v, want the first URL with system roots at version 3", p)
 	}
 	if moved, err := s.SeekPlane(t.Context(), plane, works); moved || err != nil {
-		t.Fatal(moved, err)
+		t.Fatalf("SeekPlane: got moved %v, error %v; want moved = false and no error", moved, err)
 	}
 }
 
@@ -320,7 +320,7 @@ func TestTrustInPreviousPlaneEndsWithSystemRoots(t *testing.T) { // R26
 				}
 			}
 			if moved, err := s.move(t.Context(), signed(t, dana, wire.NamespaceMaterial, movedTo(2, placeB, placeA)), works); !moved || err != nil {
-				t.Fatal(moved, err)
+				t.Fatalf("move: got moved %v, error %v; want moved = true and no error", moved, err)
 			}
 			time.Sleep(askPreviousFor - time.Minute)
 			if !s.TrustsPrevious() || !Open(d).TrustsPrevious() {
@@ -343,7 +343,7 @@ func TestTrustInReplacedRootEnds(t *testing.T) { // R26
 		s, d := movable(t, dana)
 		for i, root := range roots {
 			if moved, err := s.move(t.Context(), signed(t, dana, wire.NamespaceMaterial, trusting(int64(2+i), root, placeA)), works); !moved || err != nil {
-				t.Fatal(moved, err)
+				t.Fatalf("move: got moved %v, error %v; want moved = true and no error", moved, err)
 			}
 		}
 		time.Sleep(askPreviousFor - time.Minute)

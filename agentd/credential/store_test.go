@@ -391,7 +391,7 @@ func TestFullDiskKeepsCredentialAndReportsProblem(t *testing.T) { // R21
 		t.Fatal("a rotation on a full disk succeeded")
 	}
 	if st := s.Status(); st.Problem == "" || st.State != wire.CredentialOK || strings.Contains(st.Problem, c.Secret.Reveal()) {
-		t.Fatalf("%+v", st)
+		t.Fatalf("Status: got %+v, want a working credential and a problem that does not reveal the secret", st)
 	}
 	if !p.next.IsZero() {
 		t.Fatal("the digest of a secret that is not on disk was sent")
@@ -399,7 +399,7 @@ func TestFullDiskKeepsCredentialAndReportsProblem(t *testing.T) { // R21
 	d.full = false
 	s.Accepted(c, time.Now())
 	if moved, err := s.Advance(context.Background(), p, nil); err != nil || !moved || s.Status().Problem != "" {
-		t.Fatal(moved, err, s.Status())
+		t.Fatalf("Advance: got moved %v, error %v, %v; want a move without an error or a problem", moved, err, s.Status())
 	}
 }
 
@@ -415,14 +415,14 @@ func TestPromotionNeedsNoDiskSpace(t *testing.T) { // R21
 	d.full = true
 	c, _ = s.Present()
 	if code := p.use(c.Secret.Digest()); code != "" || c.Generation != 2 {
-		t.Fatal(code, c.Generation)
+		t.Fatalf("use: got code %q, Generation %v; want empty code and Generation = 2", code, c.Generation)
 	}
 	s.Accepted(c, time.Now())
 	if _, err := s.Advance(context.Background(), p, nil); err != nil {
 		t.Fatal(err)
 	}
 	if got, err := decode([]byte(d.now[CurrentFile].data)); err != nil || got.Generation != 2 {
-		t.Fatal(got, err)
+		t.Fatalf("decode: got %+v, error %v; want Generation = 2 and no error", got, err)
 	}
 }
 
@@ -470,7 +470,7 @@ func TestInstallNeverReplacesWorkingCredential(t *testing.T) { // R6
 	first := testDoc()
 	s.Install(first, false)
 	if got, err := s.Install(other(first, func(*wire.Credential) {}), false); got != Replaced || err != nil {
-		t.Fatal(got, err)
+		t.Fatalf("Install: got %v, error %v; want %v and no error", got, err, Replaced)
 	}
 	// An install replaces the credential of a deleted machine, which then no longer counts as
 	// deleted.
@@ -480,7 +480,7 @@ func TestInstallNeverReplacesWorkingCredential(t *testing.T) { // R6
 		t.Fatal("not revoked")
 	}
 	if got, err := s.Install(other(doc, func(c *wire.Credential) { c.Machine = wire.NewMachineID() }), false); got != Replaced || err != nil || s.Status().Revoked {
-		t.Fatal(got, err, s.Status())
+		t.Fatalf("Install: got %v, error %v, %v; want the credential replaced and not revoked", got, err, s.Status())
 	}
 }
 
@@ -506,7 +506,7 @@ func FuzzDecode(f *testing.F) {
 	f.Fuzz(func(t *testing.T, in []byte) {
 		if c, err := decode(in); err == nil {
 			if back, err := decode(encode(c)); err != nil || !back.is(c) {
-				t.Fatal(err)
+				t.Fatalf("decode: got %v, want the same credential after a round trip", err)
 			}
 		}
 	})

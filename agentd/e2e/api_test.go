@@ -135,7 +135,7 @@ func TestEveryPathWithoutTokenGetsSame401(t *testing.T) { // R31
 	for _, path := range []string{"/", "/v1/status", "/v1/nothing", "/v1/sessions/s_aaaaaaaaaa", "/v1/tokens"} {
 		for _, tok := range []string{"", "fa_wrong"} {
 			if code, body := get(path, tok); code != 401 || body != `{"error":{"code":"unauthorized"}}`+"\n" {
-				t.Errorf("%s: %d %s", path, code, body)
+				t.Errorf("%s: request without a valid token: got code %d, body %s; want the standard 401 response", path, code, body)
 			}
 		}
 	}
@@ -144,7 +144,7 @@ func TestEveryPathWithoutTokenGetsSame401(t *testing.T) { // R31
 		t.Fatalf("status %d with a token", code)
 	}
 	if code, body := get("/v1/nothing", tok); code != 404 || !strings.Contains(body, "not_found") {
-		t.Fatal(code, body)
+		t.Fatalf(`get("/v1/nothing", tok): got code %v, body %q; want code 404 and body containing "not_found"`, code, body)
 	}
 	m.must("", "token", "revoke", "--all")
 	if code, _ := get("/v1/status", tok); code != 401 {
@@ -158,11 +158,11 @@ func TestEveryPathWithoutTokenGetsSame401(t *testing.T) { // R31
 	}
 	for _, s := range []string{"agent.sock", "mint.sock"} {
 		if st, err := os.Stat(m.run + "/" + s); err != nil || st.Mode().Perm() != 0o600 {
-			t.Fatal(st.Mode(), err)
+			t.Fatalf(`os.Stat(m.run + "/" + s): got mode %v, error %v; want mode 0600 and no error`, st.Mode(), err)
 		}
 	}
 	if st, err := os.Stat(m.run); err != nil || st.Mode().Perm() != 0o700 {
-		t.Fatal(st.Mode(), err)
+		t.Fatalf("os.Stat(m.run): got mode %v, error %v; want mode 0700 and no error", st.Mode(), err)
 	}
 }
 
@@ -185,7 +185,7 @@ func TestLogsCanBeReadAndFollowed(t *testing.T) {
 	done := make(chan error, 1)
 	notice := func(text string) {
 		if strings.Contains(text, "missing") {
-			t.Error(text)
+			t.Errorf(`text = %q, want text without "missing"`, text)
 		}
 	}
 	go func() { done <- c.FollowLogs(fctx, 1000, notice, got) }()
@@ -213,7 +213,7 @@ func TestBridgeRelaysToSocket(t *testing.T) { // R32
 	p.Await(t, "a check", isCheck)
 	out := m.must("POST /v1/tokens HTTP/1.1\r\nHost: a\r\nConnection: close\r\nContent-Length: 0\r\n\r\n", "bridge", "--mint")
 	if !strings.HasPrefix(out, "HTTP/1.1 200") || !strings.Contains(out, `"token":"fa_`) {
-		t.Fatal(out)
+		t.Fatalf(`got output %q, want text starting with "HTTP/1.1 200" and containing '"token":"fa_'`, out)
 	}
 }
 

@@ -98,7 +98,7 @@ func TestTerminalSession(t *testing.T) { // R34
 		t.Error(err)
 	}
 	if !strings.HasSuffix(out.String(), "interrupted\r\n") {
-		t.Errorf("%q", out.String())
+		t.Errorf(`output = %q, want text ending in "interrupted\r\n"`, out.String())
 	}
 	typed.Close()
 }

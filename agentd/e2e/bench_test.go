@@ -113,7 +113,7 @@ func BenchmarkExecTrue(b *testing.B) {
 		began := time.Now()
 		_, exit, err := c.Run(b.Context(), wire.SessionRequest{Argv: []string{"true"}}, agentclient.Attachment{})
 		if err != nil || exit.Code != 0 {
-			b.Fatal(exit, err)
+			b.Fatalf("Run: got exit %+v, error %v; want exit code 0 and no error", exit, err)
 		}
 		took = append(took, float64(time.Since(began).Microseconds())/1000)
 	}
@@ -136,7 +136,7 @@ func BenchmarkLogin(b *testing.B) {
 	defer login.Close()
 	run := func(c *agentclient.Client) {
 		if _, exit, err := c.Run(b.Context(), wire.SessionRequest{Argv: []string{"true"}}, agentclient.Attachment{}); err != nil || exit.Code != 0 {
-			b.Fatal(exit, err)
+			b.Fatalf("Run: got exit %+v, error %v; want exit code 0 and no error", exit, err)
 		}
 	}
 	steps := map[string]func(){"ms-read": func() { m.must("", "login") }, "ms-session-plain": func() { run(plain) }, "ms-session-login": func() { run(login) }}
@@ -184,7 +184,7 @@ func BenchmarkStreamOutput(b *testing.B) {
 		var out counting
 		_, exit, err := c.Run(b.Context(), wire.SessionRequest{Argv: []string{"head", "-c", strconv.Itoa(size), "/dev/zero"}}, agentclient.Attachment{Stdout: &out})
 		if err != nil || exit.Code != 0 || out != size {
-			b.Fatal(exit, err, out)
+			b.Fatalf("Run: got exit %+v, error %v, output %v; want exit code 0, output %v and no error", exit, err, out, size)
 		}
 	}
 }

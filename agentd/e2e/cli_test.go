@@ -184,7 +184,7 @@ func TestExecAndShellStartInRequestedDirectory(t *testing.T) {
 	}
 	path, errOut, exit := m.fleet("", "workspace", "create", "box", "ws")
 	if path = strings.TrimSpace(path); exit != 0 {
-		t.Fatal(errOut)
+		t.Fatalf("fleet workspace create box ws: got exit %v, stderr %q; want exit 0", exit, errOut)
 	}
 	if err := os.Mkdir(path+"/sub", 0o700); err != nil {
 		t.Fatal(err)
@@ -209,18 +209,18 @@ func TestSessionCommands(t *testing.T) { // R34
 	out, errOut, exit := m.fleet("", "sessions", "box", "--json")
 	var list wire.Sessions
 	if exit != 0 || json.Unmarshal([]byte(out), &list) != nil || list.Sessions == nil || len(list.Sessions) != 0 {
-		t.Fatal(exit, out, errOut)
+		t.Fatalf("listing sessions: got exit %v, output %v, stderr %q; want exit 0 and an empty JSON list", exit, out, errOut)
 	}
 	out, errOut, exit = m.fleet("", "exec", "--detach", "box", "--", "sh", "-c", "echo one; sleep 1000; echo two")
 	id := strings.TrimSpace(out)
 	if exit != 0 || !strings.HasPrefix(id, "s_") {
-		t.Fatal(exit, out, errOut)
+		t.Fatalf(`fleet exec --detach box: got exit %v, stdout %q, stderr %q; want exit 0 and id starting with "s_"`, exit, out, errOut)
 	}
 	m.waitForOutput(id, "one\n")
 	m.fleet("", "workspace", "create", "box", "task")
 	m.fleet("", "exec", "box", "-w", "task", "--", "echo", "ended")
 	if out, _, exit = m.fleet("", "sessions", "box"); exit != 0 || !strings.Contains(out, " task       echo ended\n") {
-		t.Fatal(exit, out)
+		t.Fatalf(`fleet sessions box: got exit %v, stdout %q; want exit 0 and stdout containing " task       echo ended\n"`, exit, out)
 	}
 	out, _, exit = m.fleet("", "sessions", "box", "--running")
 	if exit != 0 || !strings.Contains(out, id+"  running") || !strings.Contains(out, "sh -c 'echo one; sleep 1000; echo two'") || strings.Contains(out, "ended") {
@@ -230,22 +230,22 @@ func TestSessionCommands(t *testing.T) { // R34
 		t.Fatalf("exit %d after the timeout of a drain", exit)
 	}
 	if _, errOut, exit = m.fleet("", "exec", "box", "--", "true"); exit != 255 || !strings.Contains(errOut, "draining") || !strings.Contains(errOut, "fleet undrain box\n") {
-		t.Fatal(exit, errOut)
+		t.Fatalf(`fleet exec box -- true: got exit %v, stderr %q; want exit 255, stderr containing "draining" and containing "fleet undrain box\n"`, exit, errOut)
 	}
 	if _, errOut, exit = m.fleet("", "kill", "box", id, "--signal", "KILL"); exit != 0 {
-		t.Fatal(exit, errOut)
+		t.Fatalf("fleet kill box: got exit %v, stderr %q; want exit 0", exit, errOut)
 	}
 	if out, errOut, exit = m.fleet("", "attach", "box", id); exit != 137 || out != "one\n" {
-		t.Fatal(exit, out, errOut)
+		t.Fatalf(`fleet attach box: got exit %v, stdout %q, stderr %q; want exit 137 and stdout "one\n"`, exit, out, errOut)
 	}
 	if _, errOut, exit = m.fleet("", "drain", "box", "--wait", "--timeout", "30s"); exit != 0 {
-		t.Fatal(exit, errOut)
+		t.Fatalf("fleet drain box --wait --timeout: got exit %v, stderr %q; want exit 0", exit, errOut)
 	}
 	if _, errOut, exit = m.fleet("", "undrain", "box"); exit != 0 {
-		t.Fatal(exit, errOut)
+		t.Fatalf("fleet undrain box: got exit %v, stderr %q; want exit 0", exit, errOut)
 	}
 	if out, errOut, exit = m.fleet("", "logs", "box", "-n", "1"); exit != 0 || strings.Count(out, "\n") != 1 {
-		t.Fatal(exit, out, errOut)
+		t.Fatalf("fleet logs box -n 1: got exit %v, stdout %q, stderr %q; want exit 0 and one line", exit, out, errOut)
 	}
 }
 
@@ -260,25 +260,25 @@ func TestRestartStopAndStartCommands(t *testing.T) { // R29
 	m.start()
 	p.Await(t, "a check", isCheck)
 	if _, errOut, exit := m.fleet("", "restart", "box"); exit != 0 || !strings.Contains(errOut, "box: running") {
-		t.Fatal(exit, errOut)
+		t.Fatalf(`fleet restart box: got exit %v, stderr %q; want exit 0 and stderr containing "box: running"`, exit, errOut)
 	}
 	if _, errOut, exit := m.fleet("", "stop", "box"); exit != 0 || !strings.Contains(errOut, "box: stopped") {
-		t.Fatal(exit, errOut)
+		t.Fatalf(`fleet stop box: got exit %v, stderr %q; want exit 0 and stderr containing "box: stopped"`, exit, errOut)
 	}
 	m.waitExit()
 	if _, errOut, exit := m.fleet("", "stop", "box"); exit != 0 || !strings.Contains(errOut, "box: stopped") {
 		t.Fatal("stopping again", exit, errOut)
 	}
 	if _, errOut, exit := m.fleet("", "exec", "box", "--", "true"); exit != 255 {
-		t.Fatal(exit, errOut)
+		t.Fatalf("fleet exec box -- true: got exit %v, stderr %q; want exit 255", exit, errOut)
 	}
 	if _, errOut, exit := m.fleet("", "start", "box"); exit != 0 || !strings.Contains(errOut, "box: running") {
-		t.Fatal(exit, errOut)
+		t.Fatalf(`fleet start box: got exit %v, stderr %q; want exit 0 and stderr containing "box: running"`, exit, errOut)
 	}
 	if out, errOut, exit := m.fleet("", "exec", "box", "--", "echo", "back"); exit != 0 || out != "back\n" {
-		t.Fatal(exit, out, errOut)
+		t.Fatalf(`fleet exec box -- echo: got exit %v, stdout %q, stderr %q; want exit 0 and stdout "back\n"`, exit, out, errOut)
 	}
 	if _, errOut, exit := m.fleet("", "stop", "box"); exit != 0 {
-		t.Fatal(exit, errOut)
+		t.Fatalf("fleet stop box: got exit %v, stderr %q; want exit 0", exit, errOut)
 	}
 }

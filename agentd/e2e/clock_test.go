@@ -54,12 +54,12 @@ func TestClockOffByOneDayOnlyCausesWarning(t *testing.T) { // R22, R27, R30
 			p.Await(t, "more checks", func(seen) bool { return len(p.Seen()) >= n+5 })
 			for _, s := range p.Seen()[n:] {
 				if isCheck(s) && (s.Status != 200 || s.Generation != 2) { // a slow claim can still have the old credential
-					t.Errorf("%+v", s)
+					t.Errorf("check-in: got %+v, want status 200 and generation 2", s)
 				}
 			}
 			s := m.waitForStatus("an ok credential", func(s wire.AgentStatus) bool { return s.Credential == wire.CredentialOK })
 			if s.Machine != doc.Machine || s.LastCheck == nil || !s.LastCheck.OK || !m.running() {
-				t.Errorf("%+v", s)
+				t.Errorf("status: got %+v, want a running agent with a successful check-in", s)
 			}
 		})
 	}

@@ -63,7 +63,7 @@ func TestCopyCompressesAndSkipsExistingFiles(t *testing.T) {
 		cmd := exec.Command("sh", "-ec", script)
 		cmd.Dir = dir
 		if out, err := cmd.CombinedOutput(); err != nil {
-			t.Fatalf("%s: %v: %s", script, err, out)
+			t.Fatalf("%s: sh failed: %v, output %s", script, err, out)
 		}
 	}
 	const random, log = 700_000, 3_000_000 // approximate sizes in bytes
@@ -98,7 +98,7 @@ func TestCopyCompressesAndSkipsExistingFiles(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, errOut, exit := m.fleet("", "cp", dir+"/src/log", "box:"+dir+"/plain"); exit != 0 {
-		t.Fatal(errOut)
+		t.Fatalf("fleet cp: got exit %v, stderr %q; want exit 0", exit, errOut)
 	}
 	sh("cmp src/log plain")
 }

@@ -42,16 +42,16 @@ func TestInstalledSecretIsReplacedAfterFirstCheck(t *testing.T) { // R1, R20
 		}
 	}
 	if first.Mark.Seq != 1 || first.Mark.Mark != "" || first.Body.Version != "1.2.3" || first.Body.Readiness != nil || first.Body.Lifecycle.State != wire.SaidRunning {
-		t.Fatalf("%+v", first)
+		t.Fatalf("first check-in: got %+v, want sequence 1, no mark, version 1.2.3, running and no readiness", first)
 	}
 	p.Await(t, "an echoed mark", func(s seen) bool { return s.Mark.Seq == 3 && s.Mark.Mark == "m2" }) // R28
 	s := m.waitForStatus("an ok credential", func(s wire.AgentStatus) bool { return s.Credential == wire.CredentialOK && s.Generation == 2 })
 	if s.Machine != doc.Machine || s.LastCheck == nil || !s.LastCheck.OK || s.Plane != p.URL {
-		t.Fatalf("%+v", s)
+		t.Fatalf("status: got %+v, want a successful check-in at the plane", s)
 	}
 	id, err := m.client().Identity(ctx(t))
 	if err != nil || id.Row == nil || !id.Row.Fresh || id.Row.Machine != doc.Machine || len(id.OrderAudience) != 64 {
-		t.Fatalf("%+v %v", id, err)
+		t.Fatalf("Identity: got %+v, error %v; want a fresh record of this machine and an order audience", id, err)
 	}
 }
 
@@ -91,7 +91,7 @@ func TestDeletedMachineStopsCheckingUntilReinstalled(t *testing.T) { // R22, R23
 	p.Unlock()
 	s := m.waitForStatus("revoked", func(s wire.AgentStatus) bool { return s.State == "revoked" })
 	if s.Credential != wire.CredentialRevoked || !m.running() {
-		t.Fatalf("%+v", s)
+		t.Fatalf("status: got %+v, want a running agent with a revoked credential", s)
 	}
 	var refused []seen
 	for _, s := range p.Seen() {
@@ -112,7 +112,7 @@ func TestDeletedMachineStopsCheckingUntilReinstalled(t *testing.T) { // R22, R23
 	n := len(p.Seen())
 	m.start()
 	if s := m.status(); s.State != "revoked" || len(p.Seen()) != n {
-		t.Fatalf("%+v", s)
+		t.Fatalf("status: got %+v, want state revoked and no further requests", s)
 	}
 	p2, doc2 := fakeplane.Start(t)
 	m.install(doc2)
@@ -218,7 +218,7 @@ func TestDamagedCredentialIsReportedAndKept(t *testing.T) { // R21
 		return s.Credential == wire.CredentialMissing && len(s.Blockers) > 0
 	})
 	if s.Blockers[0].Code != "credential_damaged" || !m.running() {
-		t.Fatalf("%+v", s)
+		t.Fatalf("status: got %+v, want a running agent with the blocker credential_damaged", s)
 	}
 	m.install(doc) // the running agent uses the credential immediately
 	p.Await(t, "a check", isCheck)

@@ -113,7 +113,7 @@ func TestOutputLargerThanDiskArrivesWithoutLoss(t *testing.T) { // R34
 	// The output is larger than the disk, and smaller than the spool's limit.
 	_, exit, err := m.client().Run(ctx(t), wire.SessionRequest{Argv: []string{"seq", "1", "2000000"}}, agentclient.Attachment{Stdout: got})
 	if err != nil || exit.Code != 0 {
-		t.Fatal(exit, err)
+		t.Fatalf("Run: got exit %+v, error %v; want exit code 0 and no error", exit, err)
 	}
 	var want bytes.Buffer
 	for i := range 2_000_000 {
@@ -134,7 +134,7 @@ func TestLastOutputArrivesAfterCommandFilledDisk(t *testing.T) { // R34
 	var out bytes.Buffer
 	_, exit, err := m.client().Run(ctx(t), wire.SessionRequest{Argv: []string{"sh", "-c", `cat /dev/zero >"$0" 2>/dev/null; echo build failed; exit 3`, m.data + "/filler"}}, agentclient.Attachment{Stdout: &out})
 	if err != nil || exit.Code != 3 || out.String() != "build failed\n" {
-		t.Errorf("%+v, %v, %q", exit, err, &out)
+		t.Errorf(`Run: got exit %+v, error %v, output %q; want exit code 3, output "build failed\n" and no error`, exit, err, &out)
 	}
 	free := m.fill()
 	_, err = m.client().Create(ctx(t), wire.SessionRequest{Argv: []string{"true"}})
@@ -177,10 +177,10 @@ func TestWriteToFullDiskKeepsOldFile(t *testing.T) {
 	defer free()
 	_, err := m.client().Write(ctx(t), file, agentclient.Put{}, strings.NewReader(strings.Repeat("new", 1<<20)))
 	if f := fault.Of(err); err == nil || f.Code != wire.CodeDiskFull {
-		t.Errorf("%v", err)
+		t.Errorf("Write: got %v, want an error with code wire.CodeDiskFull", err)
 	}
 	if got := read(t, file); got != "old" {
-		t.Errorf("%.20q", got)
+		t.Errorf(`read(file): got %.20q, want "old"`, got)
 	}
 	if l, _ := filepath.Glob(m.data + "/.fleet-tmp-*"); len(l) != 0 {
 		t.Errorf("left: %v", l)

@@ -95,14 +95,14 @@ func TestFileCommands(t *testing.T) {
 	out, _, _ = front("", "ls", "box:"+dir, "--json")
 	var list wire.Files
 	if err := json.Unmarshal([]byte(out), &list); err != nil || list.Schema != wire.SchemaFiles || len(list.Files) != 5 || list.Machine != "m_x" {
-		t.Errorf("%v: %+v", err, list)
+		t.Errorf("file listing: got error %v, list %+v; want 5 files of machine m_x", err, list)
 	}
 	names := map[wire.Bytes]string{}
 	for _, f := range list.Files {
 		names[f.Name] = f.Mode
 	}
 	if names["\xff"] != "0640" || names["new\nline"] != "0640" {
-		t.Errorf("%q", names)
+		t.Errorf("file modes: got %q, want 0640 for both unusual names", names)
 	}
 	if out, errOut, exit := front("", "ls", "box:"+dir+"/j", "--json"); exit != 0 || !strings.Contains(out, `"type": "file"`) {
 		t.Errorf("exit %d: %s%s", exit, out, errOut)
@@ -163,7 +163,7 @@ func TestReadContinuesAfterLostConnections(t *testing.T) {
 		return len(p), os.WriteFile(file, []byte("another"), 0o600)
 	}))
 	if f := fault.Of(err); f.Code != wire.CodeChanged {
-		t.Errorf("%v", err)
+		t.Errorf("Read: got %v, want code wire.CodeChanged", err)
 	}
 }
 
@@ -183,11 +183,11 @@ func TestInterruptedWriteKeepsOldFile(t *testing.T) {
 	c := m.client()
 	broken := errors.New("input failed")
 	if _, err := c.Write(ctx(t), file, agentclient.Put{}, io.MultiReader(strings.NewReader(strings.Repeat("new", 100_000)), readerFunc(func([]byte) (int, error) { return 0, broken }))); !errors.Is(err, broken) {
-		t.Errorf("%v", err)
+		t.Errorf("Write: got %v, want error %v", err, broken)
 	}
 	m.waitFor("the temporary file to be removed", func() bool { l, _ := filepath.Glob(m.root + "/.fleet-tmp-*"); return len(l) == 0 })
 	if got := read(t, file); got != "old" {
-		t.Errorf("%.20q", got)
+		t.Errorf(`read(file): got %.20q, want "old"`, got)
 	}
 	half := make(chan struct{})
 	sent := false
@@ -205,14 +205,14 @@ func TestInterruptedWriteKeepsOldFile(t *testing.T) {
 		t.Error("a write succeeded although the agent was killed")
 	}
 	if got := read(t, file); got != "old" {
-		t.Errorf("%.20q", got)
+		t.Errorf(`read(file): got %.20q, want "old"`, got)
 	}
 	m.start()
 	if _, err := c.Write(ctx(t), file, agentclient.Put{}, strings.NewReader("new")); err != nil {
 		t.Error(err)
 	}
 	if got := read(t, file); got != "new" {
-		t.Errorf("%.20q", got)
+		t.Errorf(`read(file): got %.20q, want "new"`, got)
 	}
 }
 

@@ -25,12 +25,12 @@ func TestIdentitySaysThatFirstCheckIsUnderWay(t *testing.T) { // R5
 	checkEnded := m.status().LastCheck != nil // on a slow computer, it can time out
 	release()
 	if err != nil || id.Row.Fresh || !id.Row.FirstCheck && !checkEnded {
-		t.Fatalf("%+v, %v", id, err)
+		t.Fatalf("got %+v, error %v; want a stale record with the first check-in under way", id, err)
 	}
 
 	m.waitForStatus("the end of the check", func(s wire.AgentStatus) bool { return s.LastCheck != nil })
 	id, err = client.Identity(ctx(t))
 	if err != nil || id.Row.FirstCheck {
-		t.Errorf("%+v, %v", id, err)
+		t.Errorf("Identity: got %+v, error %v; want id.Row.FirstCheck = false and no error", id, err)
 	}
 }

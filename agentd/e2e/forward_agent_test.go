@@ -52,7 +52,7 @@ func TestForwardToAgentNeedsCallersToken(t *testing.T) { // R24, R31
 	}()
 	var doc wire.Forward
 	if err := json.NewDecoder(r).Decode(&doc); err != nil || doc.Target != "agent" || strings.Contains(fmt.Sprint(doc), tok) {
-		t.Fatalf("%+v %v", doc, err)
+		t.Fatalf("forward description: got doc %+v, error %v; want the target agent and no token", doc, err)
 	}
 	go io.Copy(io.Discard, r) // this goroutine ends when the command exits
 	checkTokenRequired(t, doc.Listen, tok)
@@ -60,10 +60,10 @@ func TestForwardToAgentNeedsCallersToken(t *testing.T) { // R24, R31
 	// The forwarded port accepts only the token that was passed to `fleet forward`, and the agent's socket accepts
 	// only tokens that the agent created.
 	if resp, err := getStatus("tcp", doc.Listen, strings.TrimSpace(m.must("", "token")), nil); err != nil || resp.StatusCode != 401 {
-		t.Error(resp, err)
+		t.Errorf("getStatus: got resp %v, error %v; want status 401 and no error", resp, err)
 	}
 	if resp, err := getStatus("unix", m.run+"/agent.sock", tok, nil); err != nil || resp.StatusCode != 401 {
-		t.Error(resp, err)
+		t.Errorf("getStatus: got resp %v, error %v; want status 401 and no error", resp, err)
 	}
 	call := func(method, path, body string) *http.Response {
 		t.Helper()
@@ -120,12 +120,12 @@ func TestForwardToAgentNeedsCallersToken(t *testing.T) { // R24, R31
 	in := bufio.NewReader(c)
 	resp, err := http.ReadResponse(in, nil)
 	if err != nil || resp.StatusCode != http.StatusSwitchingProtocols {
-		t.Fatal(resp, err)
+		t.Fatalf("ReadResponse: got resp %v, error %v; want status http.StatusSwitchingProtocols and no error", resp, err)
 	}
 	io.WriteString(c, "stream")
 	c.(*net.TCPConn).CloseWrite()
 	if b, err := io.ReadAll(in); err != nil || string(b) != "maerts" {
-		t.Errorf("%q %v", b, err)
+		t.Errorf(`reading the forward: got %q, error %v; want "maerts"`, b, err)
 	}
 	if _, err := m.client().Signal(ctx(t), s.ID, "KILL"); err != nil {
 		t.Fatal(err)

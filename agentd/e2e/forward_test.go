@@ -82,7 +82,7 @@ func TestForwardPassesHalfClose(t *testing.T) {
 	for _, to := range targets {
 		conn, err := c.Forward(ctx(t), to)
 		if err != nil {
-			t.Fatal(to, err)
+			t.Fatalf("Forward failed: %v, %v", to, err)
 		}
 		content := make([]byte, 300_000)
 		rand.Read(content)
@@ -112,7 +112,7 @@ func TestManyConcurrentForwards(t *testing.T) {
 	for i := range conns {
 		conn, err := c.Forward(ctx(t), to)
 		if err != nil {
-			t.Fatal(i, err)
+			t.Fatalf("Forward failed: %v, %v", i, err)
 		}
 		defer conn.Close()
 		conns[i] = conn
@@ -124,7 +124,7 @@ func TestManyConcurrentForwards(t *testing.T) {
 			conn.(interface{ CloseWrite() error }).CloseWrite()
 			b, err := io.ReadAll(conn)
 			if err != nil || len(b) != 6 {
-				t.Error(i, string(b), err)
+				t.Errorf("io.ReadAll(conn): got %v, %q, error %v; want 6 entries and no error", i, string(b), err)
 			}
 		})
 	}
@@ -160,14 +160,14 @@ func TestForwardEndsWithItsSession(t *testing.T) {
 	}()
 	var doc wire.Forward
 	if err := json.NewDecoder(r).Decode(&doc); err != nil || doc.Port == 0 {
-		t.Fatalf("%+v %v", doc, err)
+		t.Fatalf("Decode: got doc %+v, error %v; want doc.Port other than 0 and no error", doc, err)
 	}
 	go io.Copy(io.Discard, r) // this goroutine ends when the command exits
 	conns := make([]*net.TCPConn, 300)
 	for i := range conns {
 		c, err := net.Dial("tcp", doc.Listen)
 		if err != nil {
-			t.Fatal(i, err)
+			t.Fatalf(`Dial("tcp", doc.Listen) failed: %v, %v`, i, err)
 		}
 		defer c.Close()
 		c.SetDeadline(time.Now().Add(time.Minute))
@@ -180,7 +180,7 @@ func TestForwardEndsWithItsSession(t *testing.T) {
 		want := []byte(strconv.Itoa(100_000 + stay + i))
 		slices.Reverse(want)
 		if b, err := io.ReadAll(c); err != nil || string(b) != string(want) {
-			t.Errorf("%d: %q, %v", i, b, err)
+			t.Errorf("%d: reading the forward: got %q, error %v; want all of the expected bytes", i, b, err)
 		}
 	}
 	if _, err := m.client().Signal(ctx(t), s.ID, "KILL"); err != nil {

@@ -65,7 +65,7 @@ func TestOnlyStartRemovesLatch(t *testing.T) { // R11, R12, R29
 	}
 	var st wire.AgentStatus
 	if json.Unmarshal([]byte(out), &st) != nil || st.State != "stopped" || !st.Latched {
-		t.Fatalf("%s", out)
+		t.Fatalf("status: got %s, want stopped and latched", out)
 	}
 	last := lastCheck(t, p)
 	if r := last.Body.Lifecycle.Reason; last.Body.Lifecycle.State != wire.SaidStopping || r == nil || *r != wire.ReasonPerson {
@@ -90,7 +90,7 @@ func TestOnlyStartRemovesLatch(t *testing.T) { // R11, R12, R29
 	}
 	p.Await(t, "a check after start", func(s seen) bool { return isCheck(s) && isFromLaterRun(last)(s) })
 	if one, err := m.client().Session(ctx(t), s.ID); err != nil || one.State != wire.SessionRunning { // R34
-		t.Fatalf("%+v %v", one, err)
+		t.Fatalf("Session: got one %+v, error %v; want one.State = wire.SessionRunning and no error", one, err)
 	}
 	m.client().Signal(ctx(t), s.ID, "KILL")
 	m.must("", "stop")
@@ -166,7 +166,7 @@ func TestStoppedAgentThatStaysUpSendsNoChecks(t *testing.T) { // R29
 	m.kill()
 	m.start()
 	if s := m.status(); s.State != "stopped" || !m.running() {
-		t.Fatalf("%+v", s)
+		t.Fatalf("status: got %+v, want state stopped while the agent keeps running", s)
 	}
 	if slices.ContainsFunc(p.Seen(), isFromLaterRun(last)) {
 		t.Fatal("a stopped agent made a check")
@@ -174,7 +174,7 @@ func TestStoppedAgentThatStaysUpSendsNoChecks(t *testing.T) { // R29
 	m.must("", "start")
 	p.Await(t, "a check after start", func(s seen) bool { return isCheck(s) && isFromLaterRun(last)(s) })
 	if s := m.status(); s.State != "running" || s.Latched {
-		t.Fatalf("%+v", s)
+		t.Fatalf(`status: got %+v, want State = "running" and Latched = false`, s)
 	}
 }
 
@@ -221,7 +221,7 @@ func TestRestartKeepsProcessAndSessions(t *testing.T) { // R29, R34
 	var out bytes.Buffer
 	exit, _, err := c.Attach(ctx(t), s.ID, 0, agentclient.Attachment{Stdin: strings.NewReader("still here"), Stdout: &out})
 	if err != nil || exit.Code != 0 || out.String() != "still here" {
-		t.Fatal(exit, err, out.String())
+		t.Fatalf(`Attach: got exit %+v, error %v, output %q; want exit code 0, output "still here" and no error`, exit, err, out.String())
 	}
 }
 
@@ -235,7 +235,7 @@ func TestSecondAgentIsRefused(t *testing.T) {
 		t.Fatalf("exit %d: %s", exit, errOut)
 	}
 	if s := m.status(); s.State != "running" || s.PID != m.cmd.Process.Pid {
-		t.Fatalf("%+v", s)
+		t.Fatalf(`status: got %+v, want State = "running" and PID = %v`, s, m.cmd.Process.Pid)
 	}
 }
 
@@ -317,7 +317,7 @@ func TestConnectionsSucceedDuringRestart(t *testing.T) { // R4, R29
 				}
 				resp, err := getStatus(network, addr, "fa_nobody", wait)
 				if err != nil || resp.StatusCode != want {
-					t.Errorf("%s %s: %v %v", network, addr, resp, err)
+					t.Errorf("%s %s: getStatus: got resp %v, error %v; want status %v and no error", network, addr, resp, err, want)
 					return
 				}
 				asked.Add(1)

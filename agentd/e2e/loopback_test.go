@@ -44,7 +44,7 @@ func checkTokenRequired(t *testing.T, port, tok string) {
 		}
 		b, err := io.ReadAll(c)
 		if err != nil && len(b) == 0 {
-			t.Fatalf("%q: %v", request, err)
+			t.Fatalf("%q: reading the response: got %v, want data or a clean end", request, err)
 		}
 		return string(b)
 	}
@@ -78,7 +78,7 @@ func checkTokenRequired(t *testing.T, port, tok string) {
 		"a mapped address":   "GET /v1/status HTTP/1.1\r\nHost: [::ffff:127.0.0.1]\r\n" + good + "\r\n",
 	} {
 		if got := raw(request); got != want {
-			t.Errorf("%s: %q", name, got)
+			t.Errorf("%s: raw(request): got %q, want %q", name, got, want)
 		}
 	}
 	for _, name := range []string{port, "localhost:1", "127.0.0.1"} {

@@ -145,7 +145,7 @@ func (m *machine) agentd(stdin string, args ...string) (out, errOut string, exit
 	err := cmd.Run()
 	var x *exec.ExitError
 	if err != nil && !errors.As(err, &x) {
-		m.t.Fatal(err)
+		m.t.Fatalf("running agentd: got %v, want an exit status", err)
 	}
 	return o.String(), e.String(), cmd.ProcessState.ExitCode()
 }

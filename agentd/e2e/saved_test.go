@@ -23,10 +23,10 @@ func TestScriptsAndVariablesAsPeopleSaveThem(t *testing.T) {
 		n++
 		workspace := fmt.Sprint("w", n)
 		if _, errOut, exit := m.fleet("", "workspace", "create", "box", workspace, "--prepare", script); exit != 0 {
-			t.Fatalf("%s: %s", name, errOut)
+			t.Fatalf("%s: fleet workspace create box: got exit %v, stderr %s; want exit 0", name, exit, errOut)
 		}
 		if out, errOut, _ := m.fleet(saved.Forms("A=é\nexport\tB='2' #\n")[name], "exec", "box", "--env-file", "-", "-w", workspace, "--", "cat", "build/out"); out != "é|'2' #\n" {
-			t.Errorf("%s: %q %s", name, out, errOut)
+			t.Errorf(`%s: fleet exec box --env-file -: got stdout %q, stderr %s; want stdout "é|'2' #\n"`, name, out, errOut)
 		}
 	}
 	if out, errOut, _ := m.fleet("A=caf\xe9\n", "exec", "box", "--env-file", "-", "--", "printenv", "A"); out != "caf\xe9\n" {

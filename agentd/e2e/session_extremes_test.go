@@ -58,7 +58,7 @@ func TestUnusualCommandsEndNormally(t *testing.T) { // R34
 			var out bytes.Buffer
 			_, exit, err := c.Run(ctx(t), wire.SessionRequest{Argv: []string{"sh", "-c", x.script}, Env: x.env}, agentclient.Attachment{Stdin: x.stdin, Stdout: &out})
 			if err != nil || exit.Code != x.code || exit.Gone || out.String() != x.out {
-				t.Errorf("%+v, %v, %.100q", exit, err, out.String())
+				t.Errorf("Run: got exit %+v, error %v, output %.100q; want the exit code and output of this case", exit, err, out.String())
 			}
 		})
 	}
@@ -93,7 +93,7 @@ func TestUnreadInputIsLimited(t *testing.T) { // R34
 	}
 	list, err := c.Sessions(ctx(t))
 	if err != nil || len(list.Sessions) != 1 {
-		t.Fatal(list, err)
+		t.Fatalf("Sessions: got list %v, error %v; want 1 entry in list.Sessions and no error", list, err)
 	}
 	if _, err := c.Signal(ctx(t), list.Sessions[0].ID, "KILL"); err != nil {
 		t.Fatal(err)
@@ -137,13 +137,13 @@ func TestKillEndsCommandThatIgnoresSignals(t *testing.T) { // R34
 		}
 	}
 	if one, err := c.Session(ctx(t), s.ID); err != nil || one.State != wire.SessionRunning {
-		t.Fatal(one, err)
+		t.Fatalf("Session: got one %v, error %v; want one.State = wire.SessionRunning and no error", one, err)
 	}
 	if _, err := c.Signal(ctx(t), s.ID, "KILL"); err != nil {
 		t.Fatal(err)
 	}
 	if got := <-done; got != "<nil> true" {
-		t.Error(got)
+		t.Errorf(`got %q, want "<nil> true"`, got)
 	}
 }
 
@@ -155,12 +155,12 @@ func TestBackgroundProcessDoesNotKeepSessionOpen(t *testing.T) { // R34
 	var out bytes.Buffer
 	_, exit, err := m.client().Run(ctx(t), wire.SessionRequest{Argv: []string{"sh", "-c", "setsid sleep 1000 & echo $!; exit 3"}}, agentclient.Attachment{Stdout: &out})
 	if pid, perr := strconv.Atoi(strings.TrimSpace(out.String())); perr != nil {
-		t.Error(out.String())
+		t.Errorf("Atoi: got %q, want no perr", out.String())
 	} else {
 		defer syscall.Kill(pid, syscall.SIGKILL)
 	}
 	if err != nil || exit.Code != 3 || exit.Gone {
-		t.Error(exit, err)
+		t.Errorf("got exit %+v, error %v; want exit code 3, exit.Gone = false and no error", exit, err)
 	}
 }
 
@@ -202,7 +202,7 @@ func TestExitReportsResourceUsageAndCoreDump(t *testing.T) { // R34
 	m.start()
 	_, exit, err := m.client().Run(ctx(t), wire.SessionRequest{Argv: []string{"sh", "-c", "ulimit -c unlimited; i=0; while [ $i -lt 20000 ]; do i=$((i+1)); done; kill -SEGV $$"}, Dir: m.root}, agentclient.Attachment{})
 	if err != nil || exit.Signal != "SEGV" || exit.Code != 139 || exit.UserS+exit.SystemS <= 0 || exit.MaxRSS <= 0 {
-		t.Fatalf("%+v, %v", exit, err)
+		t.Fatalf("Run: got exit %+v, error %v; want SIGSEGV, code 139 and resource usage", exit, err)
 	}
 	var limit syscall.Rlimit
 	pattern, _ := os.ReadFile("/proc/sys/kernel/core_pattern")

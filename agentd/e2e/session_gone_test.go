@@ -50,7 +50,7 @@ func TestKilledSessionHostLeavesWorkspaceUsable(t *testing.T) { // R34
 	})
 	var out strings.Builder
 	if _, exit, err := c.Run(ctx(t), wire.SessionRequest{Workspace: "task", Argv: []string{"cat", "file"}}, agentclient.Attachment{Stdout: &out}); err != nil || exit.Code != 0 || out.String() != "work\n" {
-		t.Errorf("%+v, %v: %q", exit, err, out.String())
+		t.Errorf(`Run: got exit %+v, error %v, output %q; want exit code 0, output "work\n" and no error`, exit, err, out.String())
 	}
 	if _, err := c.RemoveWorkspace(ctx(t), "task", wire.WorkspaceRemoval{}); err != nil {
 		t.Error(err)
@@ -109,7 +109,7 @@ func TestUnclearSessionIsNotTreatedAsGone(t *testing.T) { // R34
 		t.Fatal(err)
 	}
 	if one, err := c.Session(ctx(t), s.ID); err != nil || one.State != wire.SessionUnclear {
-		t.Errorf("%+v, %v", one, err)
+		t.Errorf("Session: got one %+v, error %v; want one.State = wire.SessionUnclear and no error", one, err)
 	}
 	if _, err := c.Signal(ctx(t), s.ID, "TERM"); !refusedWith(err, wire.CodeCannotTell) {
 		t.Errorf("signal: %v", err)

@@ -52,14 +52,14 @@ func TestRepeatedRequestStartsOneSession(t *testing.T) { // R34
 				return // if identical requests overlap, the agent may tell a client to try again
 			}
 			if err != nil || s.ID != req.ID {
-				t.Error(s, err)
+				t.Errorf("got %+v, error %v; want ID = %v and no error", s, err, req.ID)
 			}
 		})
 	}
 	wg.Wait()
 	var out bytes.Buffer
 	if _, exit, err := c.Run(ctx(t), req, agentclient.Attachment{Stdout: &out}); err != nil || exit.Code != 0 || out.String() != "output\n" {
-		t.Errorf("%+v, %v: %q", exit, err, out.String())
+		t.Errorf(`Run: got exit %+v, error %v, output %q; want exit code 0, output "output\n" and no error`, exit, err, out.String())
 	}
 	if b, err := os.ReadFile(mark); err != nil || string(b) != "run\n" {
 		t.Errorf("the command ran %d times: %v", strings.Count(string(b), "\n"), err)
@@ -83,7 +83,7 @@ func TestIdleSessionHostIsReplaced(t *testing.T) { // R34
 		t.Helper()
 		var out bytes.Buffer
 		if _, exit, err := c.Run(ctx(t), wire.SessionRequest{Argv: []string{"echo", "hello"}}, agentclient.Attachment{Stdout: &out}); err != nil || exit.Code != 0 || out.String() != "hello\n" {
-			t.Errorf("%+v, %v: %q", exit, err, out.String())
+			t.Errorf(`Run: got exit %+v, error %v, output %q; want exit code 0, output "hello\n" and no error`, exit, err, out.String())
 		}
 	}
 	for range 3 {
@@ -113,7 +113,7 @@ func TestReusedSessionHostKeepsSessionsSeparate(t *testing.T) { // R34
 		id, exit, err := c.Run(ctx(t), wire.SessionRequest{Argv: []string{"sh", "-c", "umask; umask 777; echo to stderr >&2; exit " + strconv.Itoa(i)}},
 			agentclient.Attachment{Stdout: &out})
 		if err != nil || exit.Code != i || out.String() != "0022\n" && out.String() != "0077\n" && out.String() != "0002\n" {
-			t.Fatalf("%+v, %v: %q", exit, err, out.String())
+			t.Fatalf("Run: got exit %+v, error %v, output %q; want the session's own exit code and a usual umask", exit, err, out.String())
 		}
 		for _, pid := range m.sessionHosts() {
 			seen[pid] = true

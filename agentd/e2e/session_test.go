@@ -58,7 +58,7 @@ func TestSessionReturnsOutputAndExit(t *testing.T) { // R34
 		}
 		id, exit, err := c.Run(ctx(t), wire.SessionRequest{Argv: x.argv}, a)
 		if err != nil {
-			t.Fatalf("%.80v: %.200v", x.argv, err)
+			t.Fatalf("%.80v: Run failed: %.200v", x.argv, err)
 		}
 		if exit.Code != x.code || exit.Signal != x.signal || out.String() != x.out || errOut.String() != x.errOut || exit.Gone {
 			t.Errorf("%v: exit %+v, %d bytes out, stderr %q", x.argv, exit, out.Len(), errOut.String())
@@ -117,7 +117,7 @@ func TestSessionHasLoginEnvironment(t *testing.T) {
 	var out bytes.Buffer
 	_, exit, err := m.client().Run(ctx(t), wire.SessionRequest{Argv: []string{"sh", "-c", "env; pwd; umask; ls -l /proc/self/fd | wc -l"}, Env: map[string]string{"ADDED": "yes=1"}, Dir: "/usr"}, agentclient.Attachment{Stdout: &out})
 	if err != nil || exit.Code != 0 {
-		t.Fatal(exit, err)
+		t.Fatalf("Run: got exit %+v, error %v; want exit code 0 and no error", exit, err)
 	}
 	s := out.String()
 	for _, want := range []string{"HOME=", "USER=", "LOGNAME=", "SHELL=", "PATH=", "ADDED=yes=1\n", "\n/usr\n", "FLEET_SESSION=s_"} {
@@ -157,7 +157,7 @@ func TestSessionWithTerminal(t *testing.T) {
 	_, exit, err := m.client().Run(ctx(t), wire.SessionRequest{Argv: []string{"sh", "-c", "stty size; tty; echo $TERM; read x; echo got $x"}, PTY: &wire.PTY{Term: "xterm", Rows: 33, Cols: 77}},
 		agentclient.Attachment{Stdout: &out, Stdin: strings.NewReader("typed\n"), Size: agentclient.Size{Rows: 33, Cols: 77}})
 	if err != nil || exit.Code != 0 {
-		t.Fatal(exit, err, out.String())
+		t.Fatalf("Run: got exit %+v, error %v, output %q; want exit code 0 and no error", exit, err, out.String())
 	}
 	for _, want := range []string{"33 77", "/dev/pts/", "xterm", "got typed"} {
 		if !strings.Contains(out.String(), want) {
@@ -176,7 +176,7 @@ func TestSignalReachesTheProcessGroup(t *testing.T) {
 		t.Fatal(err)
 	}
 	if s.State != wire.SessionRunning || s.PID == 0 || s.Argv0 != "sh" {
-		t.Fatalf("%+v", s)
+		t.Fatalf(`Create: got %+v, want State = wire.SessionRunning, PID other than 0 and Argv0 = "sh"`, s)
 	}
 	if _, err := c.Signal(ctx(t), s.ID, "NOSUCH"); fault.Of(err).Exit != fault.Usage {
 		t.Fatalf("err = %v", err)
@@ -186,7 +186,7 @@ func TestSignalReachesTheProcessGroup(t *testing.T) {
 	}
 	exit, _, err := c.Attach(ctx(t), s.ID, 0, agentclient.Attachment{})
 	if err != nil || exit.Signal != "KILL" || exit.Code != 137 {
-		t.Fatal(exit, err)
+		t.Fatalf(`Attach: got exit %+v, error %v; want exit.Signal = "KILL", exit code 137 and no error`, exit, err)
 	}
 	m.waitFor("the session host to exit", func() bool {
 		_, err := c.Signal(ctx(t), s.ID, "TERM")
@@ -238,12 +238,12 @@ func TestKilledAgentLosesNoOutput(t *testing.T) { // R34
 	// After the session has ended, another client can still read the output, from any offset.
 	list, err := c.Sessions(ctx(t))
 	if err != nil || len(list.Sessions) != 1 {
-		t.Fatal(list, err)
+		t.Fatalf("Sessions: got list %v, error %v; want 1 entry in list.Sessions and no error", list, err)
 	}
 	again := &output{}
 	exit, at, err := c.Attach(ctx(t), list.Sessions[0].ID, 1_000_003, agentclient.Attachment{Stdout: again})
 	if err != nil || exit.Code != 0 || at != int64(want.Len()) || !bytes.Equal(again.b, want.Bytes()[1_000_003:]) {
-		t.Fatal(exit, at, err, len(again.b))
+		t.Fatalf("Attach: got exit %+v, %v, error %v, %v; want exit code 0 and all remaining output", exit, at, err, len(again.b))
 	}
 }
 
@@ -284,7 +284,7 @@ func TestSessionOfKilledHostIsGone(t *testing.T) { // R34
 	var out bytes.Buffer
 	exit, _, err := c.Attach(ctx(t), s.ID, 0, agentclient.Attachment{Stdout: &out})
 	if err != nil || !exit.Gone || out.String() != "begun\n" {
-		t.Fatal(exit, err, out.String())
+		t.Fatalf(`Attach: got exit %+v, error %v, output %q; want exit.Gone = true, output "begun\n" and no error`, exit, err, out.String())
 	}
 }
 
@@ -305,7 +305,7 @@ func TestRemovedSocketIsCreatedAgain(t *testing.T) {
 	}
 	exit, _, err := c.Attach(ctx(t), s.ID, 0, agentclient.Attachment{})
 	if err != nil || exit.Signal != "TERM" {
-		t.Fatal(exit, err)
+		t.Fatalf(`Attach: got exit %+v, error %v; want exit.Signal = "TERM" and no error`, exit, err)
 	}
 }
 
@@ -324,7 +324,7 @@ func TestMissingSessionHostIsReported(t *testing.T) { // R30
 		return s.Body.Readiness != nil && len(s.Body.Readiness.Blockers) > 0
 	})
 	if s.Body.Readiness.Blockers[0].Code != "session_unusable" {
-		t.Fatalf("%+v", s.Body.Readiness)
+		t.Fatalf("readiness: got %+v, want the blocker session_unusable", s.Body.Readiness)
 	}
 }
 
@@ -342,7 +342,7 @@ func TestDrainRefusesSessionsAndSurvivesRestart(t *testing.T) { // R30
 	}
 	// A repeated request for an existing session succeeds and starts nothing.
 	if again, err := c.Create(ctx(t), wire.SessionRequest{ID: before.ID, Argv: []string{"true"}}); err != nil || again.ID != before.ID {
-		t.Fatalf("%+v, %v", again, err)
+		t.Fatalf("Create: got again %+v, error %v; want again.ID = %v and no error", again, err, before.ID)
 	}
 	p.Await(t, "the blocker", func(s seen) bool {
 		return s.Body.Readiness != nil && len(s.Body.Readiness.Blockers) == 1 && s.Body.Readiness.Blockers[0].Code == "draining"
@@ -373,7 +373,7 @@ func TestLargeEnvironment(t *testing.T) {
 	var out bytes.Buffer
 	_, exit, err := m.client().Run(ctx(t), req, agentclient.Attachment{Stdout: &out})
 	if err != nil || exit.Code != 0 || out.String() != "100000 100000" {
-		t.Errorf("%+v, %v, %q", exit, err, &out)
+		t.Errorf(`Run: got exit %+v, error %v, output %q; want exit code 0, output "100000 100000" and no error`, exit, err, &out)
 	}
 	env["MORE"] = strings.Repeat("<", 100_000)
 	if _, err := m.client().Create(ctx(t), req); fault.Of(err) == nil || fault.Of(err).Exit != fault.Usage {
@@ -414,7 +414,7 @@ func TestEndOfSessionDoesNotLookLikeLostConnection(t *testing.T) {
 		_, exit, err := c.Run(ctx(t), wire.SessionRequest{Argv: []string{"head", "-c", "3000000", "/dev/zero"}},
 			agentclient.Attachment{Stdout: &out, Notice: func(string) { notices++ }})
 		if err != nil || exit.Code != 0 || out != 3_000_000 {
-			t.Fatal(err, exit, out)
+			t.Fatalf("Run: got error %v, exit %+v, output %v; want exit code 0, output 3_000_000 and no error", err, exit, out)
 		}
 	}
 	if notices > 0 {
@@ -436,7 +436,7 @@ func TestClientMayAttachWhileSessionEnds(t *testing.T) { // R34
 				_, exit, err := c.Run(ctx(t), wire.SessionRequest{Argv: []string{"there is no such program"}},
 					agentclient.Attachment{Notice: func(n string) { t.Error(n) }})
 				if err != nil || exit.Code != 127 {
-					t.Error(exit, err)
+					t.Errorf("Run: got exit %+v, error %v; want exit code 127 and no error", exit, err)
 				}
 			}
 		})

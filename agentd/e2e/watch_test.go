@@ -119,7 +119,7 @@ func TestWatchContinuesAfterLostConnections(t *testing.T) { // R35
 		return nil
 	})
 	if want := []string{"ready", "overflow resume", "ready", "created"}; !errors.Is(err, errEnough) || !slices.Equal(events, want) {
-		t.Errorf("%v: %q", err, events)
+		t.Errorf("Watch: got error %v, events %q; want errEnough and events %v", err, events, want)
 	}
 }
 
@@ -137,7 +137,7 @@ func TestWatchEndsWhenAgentExits(t *testing.T) {
 		return nil
 	})
 	if fault.Of(err).Exit != fault.Unreachable {
-		t.Error(err)
+		t.Errorf("Watch: got %v, want exit fault.Unreachable", err)
 	}
 }
 
@@ -198,7 +198,7 @@ func changeBurst(t testing.TB, m *machine, n int) (came, overflows int, took tim
 		return nil
 	})
 	if err := errors.Join(<-made, err); !errors.Is(err, errEnough) {
-		t.Fatal(err)
+		t.Fatalf("got %v, want errEnough", err)
 	}
 	return len(known), overflows, took
 }
@@ -230,7 +230,7 @@ func BenchmarkWatchNotice(b *testing.B) {
 		return change()
 	})
 	if !errors.Is(err, errEnough) {
-		b.Fatal(err)
+		b.Fatalf("Watch: got %v, want errEnough", err)
 	}
 	slices.Sort(took)
 	b.ReportMetric(took[len(took)/2], "ms-median")

@@ -50,7 +50,7 @@ func TestRepeatedRequestJoinsSessionBeingPrepared(t *testing.T) { // R34
 		go func() {
 			id, exit, err := m.client().Run(ctx(t), req, agentclient.Attachment{})
 			if err != nil || id != req.ID {
-				t.Errorf("%q, %v", id, err)
+				t.Errorf("Run: got %q, error %v; want id %v and no error", id, err, req.ID)
 				exits <- -1
 				return
 			}

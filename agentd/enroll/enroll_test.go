@@ -76,13 +76,13 @@ func TestApprovalIsCollectedWithPollSecret(t *testing.T) { // R7
 		p := &fakePlane{polls: []func() (wire.EnrollPollAnswer, error){waits, lost, lost, waits, yes}}
 		a, said, err := await(t.Context(), p)
 		if err != nil || a.Machine != id || a.Secret.Digest().Hex() != p.asked.CredentialDigest || p.badPoll {
-			t.Fatal(a, err)
+			t.Fatalf("await(p): got %+v, error %v; want approval for this machine and its secret", a, err)
 		}
 		if p.asked.PollDigest == p.asked.CredentialDigest || strings.Contains(fmt.Sprintf("%+v %s", a, said), a.Secret.Reveal()) {
 			t.Error("a secret is shown")
 		}
 		if strings.Count(said, "trying again") != 1 {
-			t.Errorf("%q", said)
+			t.Errorf(`output: got %q, want exactly one "trying again"`, said)
 		}
 		for i := 1; i < len(p.at); i++ {
 			if d := p.at[i].Sub(p.at[i-1]); d != 5*time.Second {
@@ -90,7 +90,7 @@ func TestApprovalIsCollectedWithPollSecret(t *testing.T) { // R7
 			}
 		}
 		if doc := a.Document("https://plane", "system", nil); doc.Secret != a.Secret.Reveal() || doc.Machine != id || doc.Generation != 1 {
-			t.Errorf("%+v", doc.Machine)
+			t.Errorf("Document: got %+v, want the approved machine and secret at generation 1", doc.Machine)
 		}
 	})
 }
@@ -111,14 +111,14 @@ func TestAwaitReportsWhyWaitingEnded(t *testing.T) {
 			start := time.Now()
 			_, _, err := await(t.Context(), &fakePlane{polls: c.polls})
 			if f := fault.Of(err); f == nil || f.Exit != c.exit || !strings.Contains(f.Msg, c.want) {
-				t.Errorf("%s: %v", name, err)
+				t.Errorf("%s: await: got %v, want a fault with exit %v and message containing %q", name, err, c.exit, c.want)
 			}
 			if d := time.Since(start); d > 600*time.Second+planeclient.ApprovalOvertime {
-				t.Errorf("%s: %s", name, d)
+				t.Errorf("%s: waiting time: got %s, want at most 10 minutes plus the overtime", name, d)
 			}
 			lostOne := strings.Contains(name, "lost")
 			if strings.Contains(fault.Of(err).Hint, "a response from the plane was lost") != lostOne {
-				t.Errorf("%s: %s", name, fault.Of(err).Hint)
+				t.Errorf("%s: hint: got hint %s, want a lost response mentioned only if one was lost", name, fault.Of(err).Hint)
 			}
 		})
 	}
@@ -129,7 +129,7 @@ func TestInterruptEndsWaiting(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		time.AfterFunc(12*time.Second, cancel)
 		if _, _, err := await(ctx, &fakePlane{polls: []func() (wire.EnrollPollAnswer, error){waits}}); !errors.Is(err, context.Canceled) {
-			t.Fatal(err)
+			t.Fatalf("await: got %v, want context.Canceled", err)
 		}
 	})
 }
@@ -197,7 +197,7 @@ func TestPlacedFilesMatchSignedManifest(t *testing.T) { // R3
 			t.Fatal(err)
 		}
 		if to, err := os.Readlink(filepath.Join(data, agentpath.CurrentLink)); err != nil || to != "versions/"+b.ID {
-			t.Fatal(to, err)
+			t.Fatalf("link: got %v, error %v; want the directory of the placed version", to, err)
 		}
 		if err := b.intact(filepath.Join(data, "versions", b.ID)); err != nil {
 			t.Fatal(err)
@@ -209,7 +209,7 @@ func TestPlacedFilesMatchSignedManifest(t *testing.T) { // R3
 	}
 	left, err := filepath.Glob(filepath.Join(data, "versions", ".*"))
 	if err != nil || len(left) > 0 {
-		t.Error(left, err)
+		t.Errorf("got left %v, error %v; want empty left and no error", left, err)
 	}
 }
 
@@ -235,7 +235,7 @@ func TestEnrollReplacesOnlyUntrustedVersion(t *testing.T) { // R3, R4
 				err = b.Place(data, signers)
 			}
 			if err != nil {
-				t.Fatal(name, err)
+				t.Fatalf("OpenBundle failed: name %v, %v", name, err)
 			}
 			return "versions/" + b.ID
 		}
@@ -287,7 +287,7 @@ func TestAlteredArtifactIsRefused(t *testing.T) { // R3
 	dir, _ := bundle(t)
 	_, others := bundle(t)
 	if _, err := OpenBundle(dir, others); !errors.Is(err, artifact.ErrUntrusted) {
-		t.Error(err)
+		t.Errorf("OpenBundle: got %v, want artifact.ErrUntrusted", err)
 	}
 }
 
@@ -299,12 +299,12 @@ func TestInstallationIDIsNeverReplaced(t *testing.T) { // R6
 	}
 	b, err := Installation(data)
 	if err != nil || a.Digest() != b.Digest() || len(a.Reveal()) != 32 {
-		t.Fatal(err)
+		t.Fatalf("Installation: got %v, want the same 32-character ID as before", err)
 	}
 	if err := os.WriteFile(filepath.Join(data, agentpath.InstallationFile), []byte("torn"), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := Installation(data); fault.Of(err).Code != "installation_torn" {
-		t.Fatal(err)
+		t.Fatalf(`Installation: got %v, want code "installation_torn"`, err)
 	}
 }

@@ -60,7 +60,7 @@ func TestFactsBeyondLimitAreIgnored(t *testing.T) {
 	got := map[string]string{}
 	err := addFacts(got, text.String()+"k0=changed")
 	if err == nil || len(got) != wire.MaxCustomFacts || got["k0"] != "changed" {
-		t.Error(err, got)
+		t.Errorf("addFacts: got error %v, %v; want an error, a full set of facts and k0 updated", err, got)
 	}
 }
 
@@ -75,7 +75,7 @@ func TestIdleMachineRepeatsItsFactsAndItsWarningOnce(t *testing.T) { // R44
 		t.Errorf("first %v, then %v", first, r.Last())
 	}
 	if strings.Count(log.String(), "ignoring facts") != 1 {
-		t.Error(log.String())
+		t.Errorf(`log: got %q, want exactly one "ignoring facts"`, log.String())
 	}
 }
 

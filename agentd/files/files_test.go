@@ -70,11 +70,11 @@ func TestWriteKeepsMode(t *testing.T) {
 	writeFile(t, dir+"/run.sh", "old", 0o4751)
 	i, err := f.Write(content("run.sh", "new"))
 	if err != nil || i.Mode != "4751" || i.Size != 3 {
-		t.Fatal(i, err)
+		t.Fatalf(`Write: got %+v, error %v; want Mode = "4751", Size = 3 and no error`, i, err)
 	}
 	checkContent(t, dir+"/run.sh", "new")
 	if i, err = f.Write(Content{Path: "run.sh", Body: strings.NewReader("x"), Mode: "600"}); err != nil || i.Mode != "0600" {
-		t.Error(i, err)
+		t.Errorf(`Write: got %+v, error %v; want Mode = "0600" and no error`, i, err)
 	}
 	if i, err = f.Write(content("fresh", "x")); err != nil || i.Mode != "0640" {
 		t.Errorf("a new file ignores the account's umask: %+v, %v", i, err)
@@ -123,7 +123,7 @@ func TestWriteFollowsAndKeepsSymlink(t *testing.T) {
 	}
 	os.Symlink("loop", dir+"/loop")
 	if _, err := f.Write(content("loop", "x")); code(err) != wire.CodeBadRequest {
-		t.Error(err)
+		t.Errorf("Write: got %v, want code wire.CodeBadRequest", err)
 	}
 	os.Symlink("etc/made", dir+"/dangling")
 	if _, err := f.Write(content("dangling", "made")); err != nil {
@@ -147,7 +147,7 @@ func TestOnlyRegularFilesAreOpened(t *testing.T) {
 		}
 	}
 	if _, err := f.Write(content("new/", "x")); code(err) != wire.CodeNotAFile {
-		t.Error(err)
+		t.Errorf("Write: got %v, want code wire.CodeNotAFile", err)
 	}
 	for p, want := range map[string]string{"none": wire.CodeNotFound, "fifo/x": wire.CodeNotADir, "none/x": wire.CodeNotFound, "a\x00b": wire.CodeBadRequest,
 		strings.Repeat("x", 5000): wire.CodeBadRequest, strings.Repeat("x", 300): wire.CodeBadRequest} {
@@ -156,7 +156,7 @@ func TestOnlyRegularFilesAreOpened(t *testing.T) {
 		}
 	}
 	if _, err := f.Write(content("none/x", "y")); code(err) != wire.CodeNotFound {
-		t.Error(err)
+		t.Errorf("Write: got %v, want code wire.CodeNotFound", err)
 	}
 	checkEntries(t, dir, "d", "fifo")
 }
@@ -234,7 +234,7 @@ func TestConcurrentMergesLoseNoMember(t *testing.T) {
 		wg.Go(func() {
 			_, err := f.Write(Content{Path: "x", Body: strings.NewReader(fmt.Sprintf(`{"k%d":%d}`, i, i)), OnConflict: wire.ConflictMergeJSON})
 			if err != nil && code(err) != wire.CodeConflict {
-				t.Error(err)
+				t.Errorf("Write: got %v, want success or a conflict", err)
 			}
 			if err != nil {
 				t.Logf("%d: %v", i, err)
@@ -268,7 +268,7 @@ func TestConcurrentCreatesMakeOneFile(t *testing.T) {
 			if err == nil {
 				made.Store(i, true)
 			} else if code(err) != wire.CodeExists {
-				t.Error(err)
+				t.Errorf("got %v, want code wire.CodeExists", err)
 			}
 		})
 	}
@@ -289,13 +289,13 @@ func TestETagChangesWithContent(t *testing.T) {
 	}
 	j, err := f.Write(Content{Path: "x", Body: strings.NewReader("two"), Match: i.ETag})
 	if err != nil || j.ETag == i.ETag {
-		t.Fatal(j, err)
+		t.Fatalf("Write: got %+v, error %v; want ETag other than %v and no error", j, err, i.ETag)
 	}
 	if _, err := f.Write(Content{Path: "x", Body: strings.NewReader("three"), Match: i.ETag}); code(err) != wire.CodePrecondition {
-		t.Error(err)
+		t.Errorf("Write: got %v, want code wire.CodePrecondition", err)
 	}
 	if err := f.Remove("x", i.ETag, false); code(err) != wire.CodePrecondition {
-		t.Error(err)
+		t.Errorf(`Remove("x", i.ETag, false): got %v, want code wire.CodePrecondition`, err)
 	}
 	checkContent(t, dir+"/x", "two")
 	if err := f.Remove("x", j.ETag, false); err != nil {
@@ -317,7 +317,7 @@ func TestUnchangedDetectsChange(t *testing.T) {
 	}
 	writeFile(t, dir+"/x", "more content", 0o644)
 	if err := f.Unchanged(file, i); code(err) != wire.CodeChanged {
-		t.Error(err)
+		t.Errorf("Unchanged: got %v, want code wire.CodeChanged", err)
 	}
 }
 
@@ -340,7 +340,7 @@ func TestListReturnsEveryEntry(t *testing.T) {
 	if err := f.List("", func(i *wire.FileInfo) error {
 		got[string(i.Name)] = i.Type
 		if string(i.Path) != dir+"/"+string(i.Name) || i.Type == wire.FileSymlink && i.Target != "nowhere" {
-			t.Errorf("%+v", i)
+			t.Errorf("List entry: got %+v, want its full path and, for a link, its target", i)
 		}
 		return nil
 	}); err != nil {
@@ -351,10 +351,10 @@ func TestListReturnsEveryEntry(t *testing.T) {
 	}
 	enough := errors.New("enough")
 	if err := f.List(dir, func(*wire.FileInfo) error { return enough }); err != enough {
-		t.Error(err)
+		t.Errorf("List: got %v, want err %v", err, enough)
 	}
 	if err := f.List("plain", nil); code(err) != wire.CodeNotADir {
-		t.Error(err)
+		t.Errorf(`List("plain", nil): got %v, want code wire.CodeNotADir`, err)
 	}
 }
 
@@ -376,7 +376,7 @@ func TestRemoveRefusesHomeAndItsParents(t *testing.T) {
 		}
 	}
 	if err := f.Remove("a", "", false); code(err) != wire.CodeNotEmpty {
-		t.Error(err)
+		t.Errorf(`Remove("a", "", false): got %v, want code wire.CodeNotEmpty`, err)
 	}
 	if err := f.Remove("link", "", true); err != nil {
 		t.Error(err)

@@ -19,7 +19,7 @@ func TestWriteInPlaceKeepsTheFile(t *testing.T) {
 	damaged.OnConflict = wire.ConflictInPlace
 	damaged.Sum = func() string { return "00" }
 	if _, err := f.Write(damaged); code(err) != wire.CodeDamaged {
-		t.Error(err)
+		t.Errorf("Write: got %v, want code wire.CodeDamaged", err)
 	}
 	checkContent(t, dir+"/x", "old content")
 	whole := content("x", "new")

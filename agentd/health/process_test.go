@@ -64,7 +64,7 @@ func TestTimeLimitEndsTheWholeGroup(t *testing.T) {
 	defer pipe.Close()
 	cancel()
 	if got := <-outcome; got.State != "unknown" || !strings.Contains(got.Reason, "timed out after") {
-		t.Errorf("%+v", got)
+		t.Errorf(`got %+v, want State = "unknown" and Reason containing "timed out after"`, got)
 	}
 	io.Copy(io.Discard, pipe) // this returns when the child has ended
 }

@@ -116,7 +116,7 @@ const environmentD = "# A=comment\nB = \"$A b\"\nC=${NONE:-c}${A:+:$A}${NONE:+x}
 
 func TestEnvironmentDExpandsVariables(t *testing.T) {
 	if got := strings.Join(addAssignments([]string{"A=a"}, environmentD), ","); got != "A=a,B=a b,C=c:a,D=aa${" {
-		t.Error(got)
+		t.Errorf(`got %q, want "A=a,B=a b,C=c:a,D=aa${"`, got)
 	}
 }
 

@@ -100,7 +100,7 @@ func TestFullJournalForgetsExpiredOrdersOnly(t *testing.T) {
 	}
 	o := w.newOrder("new", 3*24*time.Hour)
 	if got := code(j.Check(o, at(w.now))); got != wire.OrderJournalFull {
-		t.Errorf("%q", got)
+		t.Errorf("Check: got %q, want wire.OrderJournalFull", got)
 	}
 	now := w.now.Add(2 * 24 * time.Hour)
 	j.Forget(now)

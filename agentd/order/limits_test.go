@@ -40,7 +40,7 @@ func TestLimitedKeyRunsOnlyWhatIsAllowed(t *testing.T) { // R37
 		o := &wire.Order{Argv: []wire.Exact{"true"}}
 		change(o)
 		if err := confine(o, limitedKey("ci")); !reflect.DeepEqual(err, refused(wire.OrderNotAllowed)) {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("%s: confine: got %v, want a refusal as not allowed", name, err)
 		}
 	}
 	withOutput := &wire.Order{Argv: []wire.Exact{"df", "-h"}, InTurn: true, TimeoutS: 5, Depot: &wire.OrderDepot{Readers: []string{"age1"}}}
@@ -49,11 +49,11 @@ func TestLimitedKeyRunsOnlyWhatIsAllowed(t *testing.T) { // R37
 	}
 	script := &wire.Order{Argv: []wire.Exact{"chosen name"}, Script: allowedScript}
 	if err := confine(script, limitedKey("ci")); err != nil || script.Argv[0] != "hello.sh" {
-		t.Error(script.Argv, err)
+		t.Errorf(`confine: got script.Argv %v, error %v; want script.Argv[0] = "hello.sh" and no error`, script.Argv, err)
 	}
 	script.Phases = &wire.OrderPhases{Undo: &wire.OrderScript{Name: "chosen name", Content: allowedScript}}
 	if err := confine(script, limitedKey("ci")); err != nil || script.Phases.Undo.Name != "hello.sh" {
-		t.Error(script.Phases.Undo.Name, err)
+		t.Errorf(`confine: got %q, error %v; want script.Phases.Undo.Name = "hello.sh" and no error`, script.Phases.Undo.Name, err)
 	}
 }
 

@@ -153,7 +153,7 @@ func TestRunnerRenewsClaims(t *testing.T) {
 		time.Sleep(101 * time.Second)
 		synctest.Wait()
 		if got := p.take(); !slices.Equal(got[len(got)-1:], []string{"renew a"}) {
-			t.Errorf("%q", got)
+			t.Errorf(`requests: got %q, want "renew a" last`, got)
 		}
 	})
 }

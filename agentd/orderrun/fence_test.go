@@ -21,7 +21,7 @@ func TestFenceLetsOnlyRegularFilesBelowItsDirectoryOut(t *testing.T) { // R37
 		ln -s day latest; ln -s ../data2 out; ln -s "$PWD/../data2/secret" absolute; ln -s agent/key inward`)
 	build.Dir = top
 	if out, err := build.CombinedOutput(); err != nil {
-		t.Fatal(err, string(out))
+		t.Fatalf("the command failed: %v, output: %s", err, string(out))
 	}
 	for _, c := range []struct {
 		below, path string

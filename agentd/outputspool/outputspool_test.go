@@ -115,7 +115,7 @@ func TestDropKeepsNewestOutputAndCountsLoss(t *testing.T) {
 	}
 	st := s.State()
 	if st.End != int64(len(want)) || st.Oldest == 0 || st.Lost != st.Oldest {
-		t.Fatalf("%+v", st)
+		t.Fatalf("State: got %+v, want the full length with the oldest output counted as lost", st)
 	}
 	if n := s.onDisk(); n > MinLimit {
 		t.Fatalf("%d bytes on disk", n)
@@ -146,7 +146,7 @@ func TestWithoutDropRecordWaitsForAck(t *testing.T) { // R34
 		changed := s.next()
 		ch, ok, err := c.Next(MaxRecord)
 		if err != nil || ok && ch.Data == nil {
-			t.Fatal(ch, err)
+			t.Fatalf("Next: got %v, error %v; want no error and no gap", ch, err)
 		}
 		if !ok {
 			select {
@@ -222,7 +222,7 @@ func TestRecordKeepsRecordsTogether(t *testing.T) { // R34
 			}
 			for range 2000 {
 				if n, _, err := s.Record(stream, recs[:]...); n != together || err != nil {
-					t.Error(n, err)
+					t.Errorf("Record: got %v, error %v; want all records written together", n, err)
 				}
 			}
 		})
@@ -234,7 +234,7 @@ func TestRecordKeepsRecordsTogether(t *testing.T) { // R34
 	for at := range 2 * 2000 * together {
 		ch, ok, err := c.Next(MaxRecord)
 		if err != nil || !ok {
-			t.Fatal(at, ok, err)
+			t.Fatalf("Next: got %v, %v, error %v; want ok = true and no error", at, ok, err)
 		}
 		if at%together == 0 {
 			stream = ch.Stream
@@ -284,14 +284,14 @@ func TestSkipToClosesOldSegment(t *testing.T) {
 	c := s.Cursor(0)
 	defer c.Close()
 	if got, ok, err := c.Next(MaxRecord); err != nil || !ok || string(got.Data) != "one" {
-		t.Fatal(got, ok, err)
+		t.Fatalf(`Next: got %+v, %v, error %v; want "one"`, got, ok, err)
 	}
 	if c.SkipTo(rec("two")); c.file != nil {
 		t.Error("the first segment is still open")
 	}
 	rec("three")
 	if got, ok, err := c.Next(MaxRecord); err != nil || !ok || string(got.Data) != "three" {
-		t.Fatal(got, ok, err)
+		t.Fatalf(`Next: got %+v, %v, error %v; want "three"`, got, ok, err)
 	}
 }
 
@@ -325,7 +325,7 @@ func TestDropEndsWaitingRecord(t *testing.T) {
 			t.Fatal(err)
 		}
 		if st := s.State(); st.End != 3*MinLimit || st.Lost == 0 || st.Oldest == 0 {
-			t.Errorf("%+v", st)
+			t.Errorf("State: got %+v, want all output accepted and some of it dropped", st)
 		}
 	})
 }
@@ -343,7 +343,7 @@ func TestRecordDoesNotWaitAfterDirectoryIsRemoved(t *testing.T) { // as after an
 	}
 	const all = MaxRecord + 3*MinLimit
 	if st := s.State(); st.End != all || st.Lost == 0 {
-		t.Errorf("%+v", st)
+		t.Errorf("State: got %+v, want st.End = %v and st.Lost other than 0", st, all)
 	}
 	if out, lost := readAll(t, s.Cursor(0), MaxRecord); len(out) != all || lost != all {
 		t.Errorf("%d bytes, %d of them lost", len(out), lost)
@@ -394,7 +394,7 @@ func TestSpoolOpensAfterCrashAtAnyByte(t *testing.T) { // R34
 	s := create(t, MinLimit, false)
 	recs := [][]byte{[]byte("\x00\x00\x00\x00\x00one"), []byte("\x00\x00\x00\x00\x00second"), []byte("\x00\x00\x00\x00\x00third one")}
 	if n, _, err := s.Record(Stdout, recs...); n != len(recs) || err != nil {
-		t.Fatal(n, err)
+		t.Fatalf("Record: got %v, error %v; want all records written", n, err)
 	}
 	size := s.segs[0].disk
 	s.Close()
@@ -488,12 +488,12 @@ func TestCursorRereadsOverwrittenPartialRecord(t *testing.T) { // R34: the disk 
 	c := s.Cursor(0)
 	defer c.Close()
 	if got, ok, err := c.Next(MaxRecord); err != nil || !ok || string(got.Data) != "whole" {
-		t.Fatal(got, ok, err)
+		t.Fatalf(`Next: got %+v, %v, error %v; want "whole"`, got, ok, err)
 	}
 	if err := write(s, Stderr, []byte("another")); err != nil {
 		t.Fatal(err)
 	}
 	if got, ok, err := c.Next(MaxRecord); err != nil || !ok || got.Stream != Stderr || string(got.Data) != "another" {
-		t.Fatal(got, ok, err)
+		t.Fatalf(`Next: got %+v, %v, error %v; want "another" on stderr`, got, ok, err)
 	}
 }

@@ -35,7 +35,7 @@ func TestUnknownOrderIsRejected(t *testing.T) {
 	o := Orders{connect(t, p), cred(doc)}
 	var r *Refusal
 	if _, err := o.ReportOrder(t.Context(), "a", wire.OrderReport{State: wire.OrderDone}); !errors.As(err, &r) || !r.Rejected() {
-		t.Errorf("%v", err)
+		t.Errorf("ReportOrder: got %v, want a rejection", err)
 	}
 	o.Credential.Machine = wire.NewMachineID()
 	if _, err := o.ReportOrder(t.Context(), "a", wire.OrderReport{}); !errors.As(err, &r) || r.Rejected() {

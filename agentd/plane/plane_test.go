@@ -118,7 +118,7 @@ func TestRequestContainsGateToken(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, err := c.Check(t.Context(), cred(doc), mark, []byte("{}")); err != nil || got != "fg_x" {
-		t.Fatal(got, err)
+		t.Fatalf(`Check: got %q, error %v; want "fg_x" and no error`, got, err)
 	}
 }
 
@@ -134,7 +134,7 @@ func TestRequestWithUnusableTimeIsIgnored(t *testing.T) { // R16
 	}
 	a, err := connect(t, p).Check(t.Context(), cred(doc), mark, []byte("{}"))
 	if err != nil || a.Requests != (wire.Requests{}) {
-		t.Errorf("%+v, %v", a, err)
+		t.Errorf("Check: got %+v, error %v; want no requests and no error", a, err)
 	}
 }
 
@@ -163,7 +163,7 @@ func TestHostileMarkDoesNotPreventNextCheck(t *testing.T) { // R28
 func TestErrorTextIsSafeToPrint(t *testing.T) {
 	got := failed("a\x1b[2J\u009b\u202e\n"+strings.Repeat("b", 10*maxErrorText), io.EOF)
 	if !strings.HasPrefix(got.Error(), "a[2Jbbb") || len(got.Error()) > maxErrorText || !errors.Is(got, io.EOF) {
-		t.Errorf("%q", got.Error())
+		t.Errorf("error text: got %q, want it cleaned, shortened and wrapping io.EOF", got.Error())
 	}
 }
 
@@ -260,7 +260,7 @@ func TestClockErrorNeedsThePlanesCertificate(t *testing.T) { // R22, R27
 		_, err := connect(t, p).Check(t.Context(), cred(doc), mark, []byte("{}"))
 		var off *ClockError
 		if !errors.As(err, &off) || !strings.Contains(err.Error(), v.words) || (off.Off < 0) != (v.ahead > 0) {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("%s: certificate outside its validity: got %v, want a clock error with the right direction", name, err)
 		}
 		other, _ := fakeplane.Start(t)
 		c, err := New(credential.Plane{URL: p.URL, RootsPEM: other.Roots}, nil, proxy.Setting{})

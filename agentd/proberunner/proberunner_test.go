@@ -50,7 +50,7 @@ func probe(t testing.TB, dir, data string, args ...string) (wire.Findings, *exec
 	}
 	var doc wire.Findings
 	if err := json.Unmarshal(out, &doc); err != nil {
-		t.Fatalf("%v: %s", err, out)
+		t.Fatalf("json.Unmarshal(out, &doc) failed: %v, output %s", err, out)
 	}
 	return doc, cmd, nil
 }
@@ -79,7 +79,7 @@ func TestRunsProbesInDirectoryOfExecutable(t *testing.T) { // R30, R40
 		t.Fatal(err)
 	}
 	if doc.Schema != wire.SchemaFindings || len(doc.Probes) != 1 || doc.Probes[0].Name != "host" || !doc.Probes[0].OK {
-		t.Fatalf("%+v", doc)
+		t.Fatalf("probe(dir, data): got %+v, want one successful probe named host", doc)
 	}
 	got := map[string]wire.Blocker{}
 	for _, f := range doc.Probes[0].Findings {
@@ -91,7 +91,7 @@ func TestRunsProbesInDirectoryOfExecutable(t *testing.T) { // R30, R40
 	} {
 		f, ok := got[code]
 		if !ok || f.Blocks() == (code == wire.CodeClockSkew) || f.Remedy == "" || detail != "" && f.Detail != detail {
-			t.Errorf("%s: %+v", code, f)
+			t.Errorf("%s: finding: got %+v, want the expected severity and detail, and a remedy", code, f)
 		}
 	}
 	if _, blocked := got["login_bound_service"]; blocked || got["not_at_boot"].Severity != wire.SeverityWarn {
@@ -106,7 +106,7 @@ func TestRunsProbesInDirectoryOfExecutable(t *testing.T) { // R30, R40
 			Needs: []string{sdk.NeedLogin}})
 		doc, _, err := probe(t, dir, data)
 		if err != nil || !slices.ContainsFunc(doc.Probes[0].Findings, func(b wire.Blocker) bool { return b.Code == "login_bound_service" }) {
-			t.Errorf("%+v, %v", doc, err)
+			t.Errorf("probe(dir, data): got doc %+v, error %v; want the finding login_bound_service", doc, err)
 		}
 	})
 	t.Run("fleet's own probe is not copied", func(t *testing.T) {
@@ -126,7 +126,7 @@ func TestRunsProbesInDirectoryOfExecutable(t *testing.T) { // R30, R40
 		f.Close()
 		doc, _, err := probe(t, dir, data)
 		if err != nil || len(doc.Probes) != 1 || doc.Probes[0].OK || doc.Probes[0].Error == "" {
-			t.Errorf("%+v, %v", doc, err)
+			t.Errorf("probe(dir, data): got doc %+v, error %v; want one failed probe with an error", doc, err)
 		}
 	})
 	t.Run("truncated facts are an error", func(t *testing.T) {
@@ -134,7 +134,7 @@ func TestRunsProbesInDirectoryOfExecutable(t *testing.T) { // R30, R40
 			t.Fatal(err)
 		}
 		if doc, _, err := probe(t, dir, data); err == nil {
-			t.Errorf("%+v", doc)
+			t.Errorf("probe(dir, data): got %+v, want an error", doc)
 		}
 	})
 }

@@ -130,7 +130,7 @@ func TestFindingsCountBesideFailedProbe(t *testing.T) { // R30
 	k.probe(t.Context())
 	blockers, _ := k.Blockers()
 	if !slices.Equal(codes(k), []string{"disk_floor", codeProbeFailed}) || blockers[1].Detail != "the probe gpu failed: no driver" {
-		t.Errorf("%+v", blockers)
+		t.Errorf("Blockers: got %+v, want disk_floor and the failed gpu probe", blockers)
 	}
 }
 
@@ -141,7 +141,7 @@ func TestBlockerKeepsItsTime(t *testing.T) {
 	k.probe(t.Context())
 	again, _ := k.Blockers()
 	if !probed || len(again) != 1 || !again[0].Since.Equal(first[0].Since.Time) || *changed != 1 {
-		t.Fatal(first, again, *changed)
+		t.Fatalf("Blockers: got first %v, again %v, %v; want the same blocker with its first time, and one change", first, again, *changed)
 	}
 }
 

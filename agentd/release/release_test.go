@@ -47,7 +47,7 @@ func TestConcurrentReleasesKeepTheirChecksUpToLimit(t *testing.T) { // R51
 	}
 	for _, v := range k.Current() {
 		if _, _, err := k.ReadCheck(v); err != nil {
-			t.Errorf("%s: %v", v, err)
+			t.Errorf("%s: ReadCheck failed: %v", v, err)
 		}
 	}
 	if err := errors.Join(install(k, "app1", "v2", 2), install(k, "app0", "", 2), install(k, "more", "v1", 1)); err != nil {
@@ -79,7 +79,7 @@ func TestDamagedRecordIsReportedAndReplaced(t *testing.T) {
 		t.Errorf("Load returns %v", err)
 	}
 	if err := install(k, "till", "v1", 1); err != nil || len(k.Current()) != 1 {
-		t.Error(k.Current(), err)
+		t.Errorf(`install(k, "till", "v1", 1): got %v, error %v; want one current release and no error`, k.Current(), err)
 	}
 }
 

@@ -19,6 +19,6 @@ func TestTokenIsNotSentToAnotherAccount(t *testing.T) {
 	path := filepath.Join(dir, "s")
 	foreign.Listen(t, path)
 	if _, err := hello(t.Context(), &record{Socket: path, Token: "t"}); !errors.Is(err, socket.ErrForeign) {
-		t.Error(err)
+		t.Errorf("hello: got %v, want socket.ErrForeign", err)
 	}
 }

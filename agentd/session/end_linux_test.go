@@ -129,7 +129,7 @@ func TestTerminateReachesStoppedCommand(t *testing.T) {
 	withEachHost(t, func(t *testing.T, a *agent) {
 		id := a.startUntilReady(trapsTerm)
 		if err := a.Signal(t.Context(), id, "STOP"); err != nil || a.Outcome(id).CutOff != "" {
-			t.Fatal(err, a.Outcome(id))
+			t.Fatalf(`Signal(id, "STOP"): got error %v, %v; want no error and a session that is not cut off`, err, a.Outcome(id))
 		}
 		a.terminate(id)
 		a.terminate(id)
@@ -157,7 +157,7 @@ func TestEndedSessionIsNotCutOff(t *testing.T) {
 		a.want(id, 0, "")
 		a.terminate(id)
 		if err := a.Signal(t.Context(), id, "TERM"); !errors.Is(err, ErrEnded) || a.Outcome(id).CutOff != "" {
-			t.Error(err, a.Outcome(id))
+			t.Errorf(`Signal(id, "TERM"): got error %v, %v; want ErrEnded and a session that is not cut off`, err, a.Outcome(id))
 		}
 	})
 }
@@ -169,7 +169,7 @@ func TestShutdownCutsOffCommand(t *testing.T) {
 		s, err := a.Get(t.Context(), id)
 		host, hostErr := shim.PID(a.dirOf(id))
 		if err != nil || hostErr != nil || s.PID <= 1 {
-			t.Fatal(s, err, hostErr)
+			t.Fatalf("Get: got %+v, error %v, error %v; want no error and PID above 1", s, err, hostErr)
 		}
 		syscall.Kill(host, sig)
 		syscall.Kill(-s.PID, sig)
@@ -185,7 +185,7 @@ func TestShutdownCutsOffCommand(t *testing.T) {
 	a.NoteShutdown(func(time.Time) bool { return true })
 	kill(a, id, syscall.SIGKILL)
 	if !programs.Await(patience, func() bool { return a.Outcome(id).CutOff == wire.OrderShutDown }) {
-		t.Errorf("%+v", a.Outcome(id))
+		t.Errorf("outcome: got %+v, want cut off by the shutdown", a.Outcome(id))
 	}
 
 	// A person's session gets no exit code that nobody has seen.
@@ -198,7 +198,7 @@ func TestShutdownCutsOffCommand(t *testing.T) {
 	}
 	kill(a, id, syscall.SIGKILL)
 	if !programs.Await(patience, func() bool { return a.Outcome(id).State == wire.SessionGone }) {
-		t.Errorf("%+v", a.Outcome(id))
+		t.Errorf("outcome: got %+v, want a session that is gone", a.Outcome(id))
 	}
 }
 
@@ -234,7 +234,7 @@ func TestScriptRunsWithItsInterpreter(t *testing.T) {
 			a.want(id, c.exit, "")
 			s, err := a.Get(t.Context(), id)
 			if err != nil || !strings.Contains(s.Exit.Error, c.words) || strings.Join(s.Argv, " ") != "dir/up.sh one" {
-				t.Errorf("%+v, %+v, %v", s, s.Exit, err)
+				t.Errorf("Get: got %+v, Exit %+v, error %v; want the script's own argv and the expected error", s, s.Exit, err)
 			}
 			if shim.Marked(a.dirOf(id), shim.ScriptDir) {
 				t.Error("the script is still stored")

@@ -59,7 +59,7 @@ func TestRunningSessionsAreFoundAfterFailedListing(t *testing.T) { // R34
 		t.Fatal(err)
 	}
 	if n := m.Running(); n != 0 {
-		t.Fatal(n)
+		t.Fatalf("Running: got %v, want 0", n)
 	}
 	dir := filepath.Join(m.Dir, wire.NewSessionID())
 	if err := errors.Join(os.Remove(m.Dir), os.MkdirAll(dir, 0o700)); err != nil {
@@ -104,7 +104,7 @@ func TestClientDisconnectDuringStartIsNoFailure(t *testing.T) { // R30
 	}()
 	id, err := m.Create(ctx, wire.SessionRequest{Argv: []string{"true"}})
 	if f := m.Unusable(); err != nil || f != nil || ctx.Err() == nil {
-		t.Fatalf("%v %+v %v", err, f, ctx.Err())
+		t.Fatalf("Create: got error %v, %+v, %v; want a canceled context but no failure", err, f, ctx.Err())
 	}
 	if _, err := os.Stat(filepath.Join(m.Dir, id, recordFile)); err != nil {
 		t.Error(err)
@@ -120,17 +120,17 @@ func TestConcurrentRequestsForOneIDStartOneSession(t *testing.T) { // R34
 		for range 8 {
 			wg.Go(func() {
 				if got, err := m.Create(t.Context(), wire.SessionRequest{ID: id, Argv: []string{"true"}}); got != id || err != nil {
-					t.Error(got, err)
+					t.Errorf("Create: got %v, error %v; want %v and no error", got, err, id)
 				}
 			})
 		}
 		wg.Wait()
 		if b, err := os.ReadFile(filepath.Join(m.Dir, id, "started")); string(b) != "\n" {
-			t.Fatalf("%q %v", b, err)
+			t.Fatalf("record of starts: got %q, error %v; want exactly one", b, err)
 		}
 	}
 	if f := m.Unusable(); f != nil {
-		t.Errorf("%+v", f)
+		t.Errorf("Unusable: got %+v, want nil", f)
 	}
 }
 
@@ -144,7 +144,7 @@ func TestFailedStartLeavesNoFiles(t *testing.T) { // R30
 			t.Fatal("the session host reported an error:", err)
 		}
 		if left, err := os.ReadDir(m.Dir); len(left) > 0 || err != nil {
-			t.Fatal(left, err)
+			t.Fatalf("os.ReadDir(m.Dir): got left %v, error %v; want empty left and no error", left, err)
 		}
 	}
 	before := *m.failed.Load()
@@ -161,7 +161,7 @@ func TestLateSessionHostKeepsItsSession(t *testing.T) { // R34
 	m := newManager(t, `dir=${c#*'"dir":"'}; dir=${dir%%'"'*}; exec 9>"$dir/lock"; flock 9; echo $$ >"$dir/pid"; printf '%s' -late >&3; exec sleep 1000 3>&-`)
 	req := wire.SessionRequest{ID: wire.NewSessionID(), Argv: []string{"true"}}
 	if _, err := m.Create(t.Context(), req); !errors.Is(err, ErrUnclear) {
-		t.Fatal(err)
+		t.Fatalf("Create: got %v, want ErrUnclear", err)
 	}
 	t.Cleanup(func() {
 		b, _ := os.ReadFile(filepath.Join(m.Dir, req.ID, "pid"))
@@ -170,6 +170,6 @@ func TestLateSessionHostKeepsItsSession(t *testing.T) { // R34
 		}
 	})
 	if id, err := m.Create(t.Context(), req); id != req.ID || err != nil {
-		t.Errorf("%q, %v", id, err)
+		t.Errorf("Create: got %q, error %v; want id %v and no error", id, err, req.ID)
 	}
 }

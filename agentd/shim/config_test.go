@@ -13,7 +13,7 @@ func FuzzReadConfig(f *testing.F) {
 	f.Fuzz(func(t *testing.T, b []byte) {
 		c, err := readConfig(bufio.NewReaderSize(bytes.NewReader(b), 16))
 		if err == nil && (len(c.Argv) == 0 || c.Socket == "" || c.Token == "" || bytes.IndexByte(b, '\n') < 0) {
-			t.Errorf("%+v", c)
+			t.Errorf("readConfig: got %+v, want an error or a complete configuration", c)
 		}
 	})
 }

@@ -91,7 +91,7 @@ func (s *session) attachWith(t *testing.T, request frame.AttachRequest) (net.Con
 	}
 	r := frame.NewReader(nc)
 	if kind, p, err := r.Next(); err != nil || kind != frame.Attached {
-		t.Fatalf("%c %s, %v", kind, p, err)
+		t.Fatalf("Next: got kind %c, %s, error %v; want kind frame.Attached and no error", kind, p, err)
 	}
 	return nc, r
 }
@@ -231,7 +231,7 @@ func TestExitReachesClientThatStillAcknowledges(t *testing.T) { // R34
 	}
 	r := frame.NewReader(near)
 	if kind, p, err := r.Next(); err != nil || kind != frame.Attached {
-		t.Fatalf("%c %s, %v", kind, p, err)
+		t.Fatalf("Next: got kind %c, %s, error %v; want kind frame.Attached and no error", kind, p, err)
 	}
 	for !s.sentAll() {
 		runtime.Gosched()

@@ -37,17 +37,17 @@ func TestClientConnectionIsHandedOver(t *testing.T) { // R34
 		t.Fatal(err)
 	}
 	if kind, p, err := frame.NewReader(from).Next(); err != nil || kind != frame.Done {
-		t.Fatalf("%c %s, %v", kind, p, err)
+		t.Fatalf("Next: got kind %c, %s, error %v; want kind frame.Done and no error", kind, p, err)
 	}
 	c := client{client0, frame.NewReader(client0)}
 	if kind, p, err := c.Next(); err != nil || kind != frame.Attached {
-		t.Fatalf("%c %s, %v", kind, p, err)
+		t.Fatalf("Next: got kind %c, %s, error %v; want kind frame.Attached and no error", kind, p, err)
 	}
 	if _, err := c.Write(frame.AppendData(nil, frame.Stdin, 4, []byte("two\n"))); err != nil {
 		t.Fatal(err)
 	}
 	if out, exit := c.followed(t); string(out) != "one\r\ntwo\r\none, two\r\n" || exit.Code != 0 {
-		t.Errorf("%q, %+v", out, exit)
+		t.Errorf(`followed: got output %q, exit %+v; want output "one\r\ntwo\r\none, two\r\n" and exit code 0`, out, exit)
 	}
 	h.waitUntilIdle()
 }

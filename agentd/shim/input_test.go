@@ -90,7 +90,7 @@ func TestReconnectedWriterLearnsWhatWasRead(t *testing.T) { // R34
 	in.release(w, before)
 	c := newTestConn()
 	if _, at, err := in.claim("one", c); err != nil || at != frame.Window {
-		t.Fatal(at, err)
+		t.Fatalf(`claim("one", c): got %v, error %v; want at frame.Window and no error`, at, err)
 	}
 	for _, taken := range []int64{frame.Window - 1, frame.Window} {
 		c.acknowledge(taken)

@@ -42,7 +42,7 @@ func startSession(t *testing.T, change func(*shim.Config), argv ...string) *sess
 	}
 	t.Cleanup(func() {
 		if panicked, _ := os.ReadFile(dir + "/" + shim.StderrFile); len(panicked) > 0 {
-			t.Errorf("%s", panicked)
+			t.Errorf("os.ReadFile: got %s, want nothing", panicked)
 		}
 		os.RemoveAll(dir)
 	})
@@ -127,7 +127,7 @@ func (h *sessionHost) clients() int {
 	t, p := h.ask(frame.Query, "")
 	var info frame.InfoAnswer
 	if t != frame.Info || frame.ParseJSON(p, &info) != nil {
-		h.t.Fatalf("%c %s", t, p)
+		h.t.Fatalf("response: got %c, %s; want a valid info frame", t, p)
 	}
 	return info.Clients
 }
@@ -156,7 +156,7 @@ func (h *sessionHost) attached(req frame.AttachRequest) client {
 	h.t.Helper()
 	c, t, p := h.attach(req)
 	if t != frame.Attached {
-		h.t.Fatalf("%c: %s", t, p)
+		h.t.Fatalf("attach(req): got %c, %s; want an attached frame", t, p)
 	}
 	return c
 }
@@ -216,10 +216,10 @@ func TestQuietSessionNoticesThatClientsLeft(t *testing.T) { // R34
 	h.waitFor("no client is left", func() bool { return h.clients() == 0 })
 	last := h.attached(frame.AttachRequest{}) // before the signal, because an ended session waits for no new client
 	if kind, p := h.ask(frame.Signal, "TERM"); kind != frame.Done {
-		t.Fatalf("%c %s", kind, p)
+		t.Fatalf(`ask(frame.Signal, "TERM"): got kind %c, %s; want kind frame.Done`, kind, p)
 	}
 	if _, exit := last.followed(t); exit.Signal != "TERM" || exit.Code != 143 {
-		t.Errorf("%+v", exit)
+		t.Errorf(`followed: got exit %+v, want exit.Signal = "TERM" and exit code 143`, exit)
 	}
 	h.waitUntilIdle()
 }
@@ -244,7 +244,7 @@ func TestSessionEndsAfterDirectoryIsRemoved(t *testing.T) {
 		var exit frame.ExitStatus
 		if kind == frame.Exit {
 			if err := frame.ParseJSON(p, &exit); err != nil || exit.Code != 3 || exit.End != 4_000_000 {
-				t.Errorf("%+v, %v", exit, err)
+				t.Errorf("ParseJSON: got exit %+v, error %v; want exit code 3, exit.End = 4_000_000 and no error", exit, err)
 			}
 			break
 		}
@@ -279,13 +279,13 @@ func TestReplayReportsOutputLostToFullDisk(t *testing.T) {
 	}
 	c := client{near, frame.NewReader(near)}
 	if kind, p, err := c.Next(); err != nil || kind != frame.Attached || !strings.Contains(string(p), `"end":100`) {
-		t.Errorf("%c %s, %v", kind, p, err)
+		t.Errorf("Next: got kind %c, %s, error %v; want an attached frame that ends at 100", kind, p, err)
 	}
 	if kind, p, err := c.Next(); err != nil || kind != frame.Lost || !bytes.Equal(p, frame.AppendLost(nil, 40, 100)[5:]) {
-		t.Errorf("%c %x, %v", kind, p, err)
+		t.Errorf("Next: got kind %c, %x, error %v; want a frame that reports bytes 40 to 100 as lost", kind, p, err)
 	}
 	if kind, p, err := c.Next(); err != nil || kind != frame.Exit || !strings.Contains(string(p), `"code":4`) {
-		t.Errorf("%c %s, %v", kind, p, err)
+		t.Errorf("Next: got kind %c, %s, error %v; want an exit frame with code 4", kind, p, err)
 	}
 }
 
@@ -298,17 +298,17 @@ func TestSessionWithTooManyClientsCanBeSignalled(t *testing.T) {
 	c, kind, p := h.attach(frame.AttachRequest{From: -1})
 	c.Close()
 	if kind != frame.Error || !strings.Contains(string(p), wire.CodeBusy) || !strings.Contains(string(p), "limit 64") {
-		t.Fatalf("%c %s", kind, p)
+		t.Fatalf("one client too many: got kind %c, %s; want a busy error that names the limit of 64", kind, p)
 	}
 	if n := h.clients(); n != 64 {
 		t.Errorf("%d clients", n)
 	}
 	if kind, p := h.ask(frame.Signal, "KILL"); kind != frame.Done {
-		t.Fatalf("%c %s", kind, p)
+		t.Fatalf(`ask(frame.Signal, "KILL"): got kind %c, %s; want kind frame.Done`, kind, p)
 	}
 	for _, c := range all {
 		if _, exit := c.followed(t); exit.Signal != "KILL" {
-			t.Fatalf("%+v", exit)
+			t.Fatalf(`followed: got exit %+v, want exit.Signal = "KILL"`, exit)
 		}
 		c.Close()
 	}
@@ -353,11 +353,11 @@ func TestBackgroundJobDoesNotKeepSessionOpen(t *testing.T) {
 	}
 	out, exit := c.followed(t)
 	if exit.Code != 3 {
-		t.Errorf("%+v", exit)
+		t.Errorf("followed: got exit %+v, want exit code 3", exit)
 	}
 	var job int
 	if _, err := fmt.Sscanf(string(out), "job %d.", &job); err != nil {
-		t.Fatalf("%q", out)
+		t.Fatalf("unexpected error: output: %s", out)
 	}
 	defer syscall.Kill(job, syscall.SIGKILL)
 	h.waitUntilIdle()
@@ -365,7 +365,7 @@ func TestBackgroundJobDoesNotKeepSessionOpen(t *testing.T) {
 		t.Errorf("the job was killed too: %v", err)
 	}
 	if e, err := shim.ReadExit(h.cfg.Dir); err != nil || e.Code != 3 || e.End != int64(len(out)) {
-		t.Errorf("%+v, %v", e, err)
+		t.Errorf("ReadExit: got %+v, error %v; want code 3 at the end of the output", e, err)
 	}
 }
 
@@ -395,7 +395,7 @@ func TestResizeReachesTerminal(t *testing.T) {
 		}
 	}
 	if !bytes.Contains(out, []byte("40 132")) {
-		t.Errorf("%q", out)
+		t.Errorf("terminal size: got %q, want 40 132", out)
 	}
 }
 
@@ -413,7 +413,7 @@ func TestReplayReportsUnreadableSpool(t *testing.T) {
 	}
 	kind, p, err := frame.NewReader(near).Next()
 	if err != nil || kind != frame.Error || !strings.Contains(string(p), "cannot read the session's stored output") {
-		t.Fatalf("%c %s, %v", kind, p, err)
+		t.Fatalf("Next: got kind %c, %s, error %v; want an error frame about unreadable output", kind, p, err)
 	}
 }
 

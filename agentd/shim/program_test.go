@@ -33,10 +33,10 @@ func TestExecutableFilesStartAsInAShell(t *testing.T) {
 			h.waitUntilIdle()
 			record, err := os.ReadFile(h.cfg.Dir + "/" + shim.ExitFile)
 			if err != nil || frame.ParseJSON(record, &exit) != nil {
-				t.Fatalf("%s: %v", record, err)
+				t.Fatalf("exit record: got record %s, error %v; want valid JSON", record, err)
 			}
 			if exit.Code != c.code || !strings.Contains(exit.Error, c.cause) {
-				t.Errorf("%s", record)
+				t.Errorf("got record %s, want exit code %v and exit.Error containing %q", record, c.code, c.cause)
 			}
 		})
 	}
@@ -73,7 +73,7 @@ func TestHangUpClosesInputAndOutput(t *testing.T) {
 				t.Fatal(err)
 			}
 			if kind, _, err := frame.NewReader(nc).Next(); err != nil || kind != frame.Attached {
-				t.Fatalf("%c, %v", kind, err)
+				t.Fatalf("Next: got kind %c, error %v; want kind frame.Attached and no error", kind, err)
 			}
 			nc.Close()
 			h.waitUntilIdle()

@@ -59,7 +59,7 @@ func TestOlderAdditionDoesNotUndoNarrowing(t *testing.T) { // R37
 		}
 	}
 	if _, err := add(data, []byte(line), false, 10); !errors.Is(err, ErrRemovedSince) {
-		t.Error(err)
+		t.Errorf("add: got %v, want ErrRemovedSince", err)
 	}
 }
 
@@ -71,7 +71,7 @@ func TestListShowsWidestRightThatAnAgentGrants(t *testing.T) {
 	writeList(t, data, agentpath.SignersFile, `command="id" `+edited+"\n"+both)
 	all, err := List(data)
 	if err != nil || len(all) != 2 || all[0].Key != both || all[0].Kind() != wire.SignerFull || all[1].Kind() != wire.SignerLimited {
-		t.Errorf("%+v, %v", all, err)
+		t.Errorf("List: got all %+v, error %v; want a full signer, then a limited one", all, err)
 	}
 	writeList(t, data, agentpath.LimitedSignersFile, both)
 	if _, err := List(data); err == nil {
@@ -99,6 +99,6 @@ func TestReplaceNamesDroppedKeys(t *testing.T) {
 	dropped, err := Replace(data, nil)
 	all, listErr := List(data)
 	if err != nil || listErr != nil || len(dropped) != 1 || len(all) > 0 {
-		t.Error(dropped, err, all, listErr)
+		t.Errorf("Replace: got dropped %v, error %v, all %v, error %v; want no error, 1 entry in dropped and empty all", dropped, err, all, listErr)
 	}
 }

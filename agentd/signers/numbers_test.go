@@ -25,7 +25,7 @@ func TestOlderAdditionDoesNotUndoRemoval(t *testing.T) { // R37
 		}
 	}
 	if added, err := add(data, []byte(line), false, 21); err != nil || len(added) != 1 {
-		t.Error(added, err)
+		t.Errorf("add: got added %v, error %v; want 1 entry in added and no error", added, err)
 	}
 }
 
@@ -47,7 +47,7 @@ func FuzzDamagedRemovalsPreventNoRemoval(f *testing.F) {
 			t.Fatal(err)
 		}
 		if _, err := add(data, []byte(line), false, 1); !errors.Is(err, ErrRemovedSince) {
-			t.Error(err)
+			t.Errorf("add: got %v, want ErrRemovedSince", err)
 		}
 	})
 }

@@ -97,7 +97,7 @@ func TestDamagedNumberOfListDoesNotKeepFormerKey(t *testing.T) { // R46
 			t.Fatal(err)
 		}
 		if err := m.sync(m.withoutIra(2), false, Now); err != nil {
-			t.Errorf("%q: %v", content, err)
+			t.Errorf("%q: sync failed: %v", content, err)
 		}
 		m.accepts(m.outsider, m.dana)
 	}

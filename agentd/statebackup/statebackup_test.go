@@ -75,7 +75,7 @@ func TestEveryFlipAndCutIsRepairedOrReported(t *testing.T) {
 		d.overwrite("list", text)
 		got := d.keep()
 		if d.read("a") != first || d.read("list") != text || !slices.Equal(got.Repaired, []string{"a"}) || !slices.Equal(got.Damaged, []string{"list"}) {
-			t.Fatalf("%q: %+v", text, got)
+			t.Fatalf("%q: keep: got %+v, want a repaired and list reported as damaged", text, got)
 		}
 	}
 	d.replace("list", "")

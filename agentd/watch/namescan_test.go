@@ -64,6 +64,6 @@ func TestNameScanRefusesWorkspaceScope(t *testing.T) { // R33
 	dir := t.TempDir()
 	var refused *wire.Refusal
 	if _, err := newNameScan(&Target{Path: dir}); !errors.As(err, &refused) || refused.Code != wire.CodeForbidden {
-		t.Fatal(err)
+		t.Fatalf("newNameScan: got %v, want a refusal as forbidden", err)
 	}
 }

@@ -30,7 +30,7 @@ func TestWatchEndsWhenItsPathLeadsElsewhere(t *testing.T) { // R35
 func (f *follower) wantGone() {
 	f.t.Helper()
 	if ev := f.next(); ev.Event != wire.WatchEnded || ev.Error.Code != wire.CodeWatchGone {
-		f.t.Fatal(describe(ev))
+		f.t.Fatalf("next: got %v, want ev.Event = wire.WatchEnded and ev.Error.Code = wire.CodeWatchGone", describe(ev))
 	}
 }
 
@@ -53,7 +53,7 @@ func TestNameScanFindsFilesAfterADanglingLink(t *testing.T) { // R35
 	reader, _ := w.events.attach(0)
 	f := &follower{t: t, r: &Reader{watch: w, number: reader}}
 	if ev := f.next(); ev.Event != wire.WatchReady {
-		t.Fatal(describe(ev))
+		t.Fatalf("next: got %v, want ev.Event = wire.WatchReady", describe(ev))
 	}
 	must(t, os.WriteFile(dir+"/new", nil, 0o600))
 	f.want("created new")

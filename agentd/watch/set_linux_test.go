@@ -77,7 +77,7 @@ func TestStalledReaderGetsOverflow(t *testing.T) { // R35
 		}
 	}
 	if _, b := known.entries["b"]; b || len(known.entries) != 2 {
-		t.Errorf("%v", known.entries)
+		t.Errorf("known entries: got %v, want two, without b", known.entries)
 	}
 }
 
@@ -105,13 +105,13 @@ func TestReaderResumesWatch(t *testing.T) { // R35
 	// replaces the old one.
 	three := again(Target{Path: dir}, token)
 	if _, err := two.r.Next(t.Context(), nil, 1); !errors.Is(err, errReplaced) {
-		t.Error(err)
+		t.Errorf("Next(nil, 1): got %v, want errReplaced", err)
 	}
 	two.r.Close()
 	three.want("created b/", "created c/", "created d/")
 	s.DisconnectReaders() // as agentd does when it exits
 	if _, err := three.r.Next(t.Context(), nil, 1); !errors.Is(err, errReplaced) {
-		t.Error(err)
+		t.Errorf("Next(nil, 1): got %v, want errReplaced", err)
 	}
 	last := again(Target{Path: dir}, token)
 	last.want("created b/")
@@ -128,7 +128,7 @@ func TestReaderResumesWatch(t *testing.T) { // R35
 		known.apply(ev)
 	}
 	if len(known.entries) != 4 {
-		t.Errorf("%v", known.entries)
+		t.Errorf("known.entries = %v, want 4 known.entries", known.entries)
 	}
 }
 
@@ -143,7 +143,7 @@ func TestOldSentEventsAreDeleted(t *testing.T) {
 			t.Fatal(err)
 		}
 		if _, err := e.take(t.Context(), reader, nil, 1); err != nil {
-			t.Fatal(i, err)
+			t.Fatalf("take(reader, nil, 1) failed: %v, %v", i, err)
 		}
 	}
 	if e.kept > maxKept || e.unsent != 0 || len(e.lines)*len(name) > maxKept {
@@ -174,14 +174,14 @@ func TestRepeatedUnsentChangesAreMerged(t *testing.T) {
 	say(wire.WatchCreated, "a")
 	say(wire.WatchCreated, "a")
 	if len(e.lines) != 5 {
-		t.Fatalf("%q", e.lines)
+		t.Fatalf("e.lines = %q, want 5 e.lines", e.lines)
 	}
 	reader, _ := e.attach(0)
 	e.append(t.Context(), wire.WatchEvent{Event: wire.WatchModified, Path: "a"})
 	e.take(t.Context(), reader, nil, 1<<20)
 	say(wire.WatchModified, "a") // not merged with the equal event before it, because a reader has already taken that event
 	if len(e.lines) != 7 {
-		t.Errorf("%q", e.lines)
+		t.Errorf("e.lines = %q, want 7 e.lines", e.lines)
 	}
 }
 
@@ -198,7 +198,7 @@ func TestRemovedOrMovedDirectoryEndsWatch(t *testing.T) { // R35
 		for ev = f.next(); ev.Event == wire.WatchAttributes; ev = f.next() {
 		}
 		if ev.Event != wire.WatchEnded || ev.Error.Code != wire.CodeWatchGone {
-			t.Errorf("%s: %s", name, describe(ev))
+			t.Errorf("%s: got %s, want ev.Event = wire.WatchEnded and ev.Error.Code = wire.CodeWatchGone", name, describe(ev))
 		}
 		if b, err := f.r.Next(t.Context(), nil, 1); err != nil || len(b) != 0 {
 			t.Errorf("%s: after the end: %q, %v", name, b, err)
@@ -264,14 +264,14 @@ func TestNumberOfWatchesIsLimited(t *testing.T) {
 	}
 	var refused *wire.Refusal
 	if _, err := s.Open(Target{Dir: open(t, dir), Path: dir}, ""); !errors.As(err, &refused) || refused.Code != wire.CodeBusy {
-		t.Fatal(err)
+		t.Fatalf("Open beyond the limit: got %v, want a refusal as busy", err)
 	}
 	all[3].r.Close()
 	all[5].r.Close()
 	startWatch(t, s, Target{Path: dir})
 	startWatch(t, s, Target{Path: dir})
 	if _, err := s.Open(Target{Dir: open(t, dir), Path: dir}, ""); !errors.As(err, &refused) {
-		t.Fatal(err)
+		t.Fatalf("Open: got %v, want a refusal", err)
 	}
 	s.Close()
 	if _, err := s.Open(Target{Dir: open(t, dir), Path: dir}, ""); err == nil {
@@ -283,7 +283,7 @@ func TestNumberOfWatchesIsLimited(t *testing.T) {
 			b, err := f.r.Next(ctx, nil, 1)
 			cancel()
 			if err != nil && !errors.Is(err, errReplaced) {
-				t.Fatal(err)
+				t.Fatalf("watch: got %v, want no error or errReplaced", err)
 			}
 			if len(b) == 0 {
 				break
@@ -296,11 +296,11 @@ func TestWatchErrorNamesLimitAndRemedy(t *testing.T) {
 	for err, words := range map[error]string{unix.ENOSPC: "fs.inotify.max_user_watches", unix.EMFILE: "fs.inotify.max_user_instances"} {
 		var e *wire.Refusal
 		if !errors.As(watchError(err, "/p"), &e) || e.Code != wire.CodeWatchLimit || !strings.Contains(e.Msg, words) || !strings.Contains(e.Hint, words) {
-			t.Errorf("%v: %+v", err, e)
+			t.Errorf("watchError: got error %v, %+v; want a refusal that names the limit and the remedy", err, e)
 		}
 	}
 	var e *wire.Refusal
 	if !errors.As(watchError(fmt.Errorf("x: %w", unix.EACCES), "/p"), &e) || e.Code != wire.CodeForbidden {
-		t.Error(e)
+		t.Errorf("watchError(EACCES): got %+v, want a refusal as forbidden", e)
 	}
 }

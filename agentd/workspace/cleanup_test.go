@@ -42,7 +42,7 @@ func TestUnsavedCountsWorkThatOnlyTheWorkspaceHas(t *testing.T) {
 		t.Helper()
 		got, err := w.Unsaved(t.Context(), "a")
 		if err != nil || !slices.Equal(got.Checkouts, want) {
-			t.Fatalf("%+v, %v", got, err)
+			t.Fatalf(`Unsaved("a"): got %+v, error %v; want Checkouts %v and no error`, got, err, want)
 		}
 	}
 	expect()

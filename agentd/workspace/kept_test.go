@@ -55,7 +55,7 @@ func TestRemoveKeepsWorkThatExistsNowhereElse(t *testing.T) {
 		w.sh("cd " + path + " && " + c.work)
 		done := w.removeOrKeep(name)
 		if kept := done.Kept != nil && exists(done.Kept.Path+"/file"); kept != c.kept || exists(path) {
-			t.Errorf("%s: %+v", name, done)
+			t.Errorf("%s: Remove: got %+v, want the workspace gone and only unsaved work kept", name, done)
 		}
 	}
 	w.sh("git -C outer status && git -C workspaces/.worktree@*/deep/er/w status")
@@ -75,13 +75,13 @@ func TestInterruptedRemovalStillListsTheWork(t *testing.T) {
 	}
 	kept := w.Kept()
 	if len(kept) != 2 {
-		t.Fatalf("%+v", kept)
+		t.Fatalf("Kept: got %+v, want 2 entries", kept)
 	}
 	if _, err := w.Create(t.Context(), wire.WorkspaceRequest{Name: "b", Root: kept[0].Path}); code(err) != wire.CodeConflict {
 		t.Errorf("a workspace inside kept work: %v", err)
 	}
 	if err := w.Free(kept[0].Name); err != nil || exists(kept[0].Path) || !exists(kept[1].Path+"/notes") {
-		t.Errorf("%v, %+v", err, w.Kept())
+		t.Errorf("Free(kept[0].Name): got error %v, %+v; want only the first kept directory removed", err, w.Kept())
 	}
 }
 

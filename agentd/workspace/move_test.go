@@ -15,7 +15,7 @@ func TestWorkspaceMovesWithDataDirectory(t *testing.T) {
 	w.Dir = w.dir + "/new/data/workspaces"
 	for name, want := range map[string]string{"usual": w.Dir + "/usual", "rooted": w.dir + "/root/rooted"} {
 		if got, err := w.Get(name); err != nil || got.Path != want {
-			t.Errorf("%s: %+v, %v", name, got, err)
+			t.Errorf("%s: Get: got %+v, error %v; want Path = %v and no error", name, got, err, want)
 		}
 	}
 }

@@ -55,7 +55,7 @@ func (w *testManager) sh(script string) string {
 	c.Env = append(os.Environ(), "HOME="+w.dir, "GIT_CONFIG_NOSYSTEM=1", "GIT_AUTHOR_NAME=d", "GIT_AUTHOR_EMAIL=d@x", "GIT_COMMITTER_NAME=d", "GIT_COMMITTER_EMAIL=d@x")
 	b, err := c.CombinedOutput()
 	if err != nil {
-		w.t.Fatalf("%s: %v: %s", script, err, b)
+		w.t.Fatalf("%s: the command failed: %v, %s", script, err, b)
 	}
 	return strings.TrimSpace(string(b))
 }
@@ -98,18 +98,18 @@ func TestCreateMakesCheckouts(t *testing.T) {
 	got := w.create(wire.WorkspaceRequest{Name: "task", Repos: []wire.WorkspaceRepo{
 		{URL: w.repo}, {URL: w.repo, Branch: "other", Dir: "repo-other"}, {URL: w.repo, Branch: "fresh", Dir: "repo-fresh"}}})
 	if got.Path != filepath.Join(w.Dir, "task") {
-		t.Error(got.Path)
+		t.Errorf("workspace path: got %v, want task in the manager's directory", got.Path)
 	}
 	if s := w.sh("cd " + got.Path + " && cat file repo-other/file repo-fresh/file && git branch --show-current && git -C repo-other branch --show-current && git -C repo-fresh branch --show-current && git status --short && stat -c %a file"); s != "one\ntwo\none\nmain\nother\nfresh\n640" {
-		t.Errorf("%q", s)
+		t.Errorf(`got %q, want "one\ntwo\none\nmain\nother\nfresh\n640"`, s)
 	}
 	if left := w.sh("ls -A workspaces"); left != ".records\ntask" {
-		t.Error(left)
+		t.Errorf(`sh("ls -A workspaces"): got %q, want ".records\ntask"`, left)
 	}
 	w.sh("mkdir team && chmod 2770 team") // new files inherit the directory's group
 	got = w.create(wire.WorkspaceRequest{Name: "shared", Root: w.dir + "/team", Repos: []wire.WorkspaceRepo{{URL: w.repo}}})
 	if mode := w.sh("stat -c %a " + got.Path); mode != "2700" {
-		t.Error(mode)
+		t.Errorf(`sh("stat -c %%a " + got.Path): got %q, want "2700"`, mode)
 	}
 }
 
@@ -172,7 +172,7 @@ func TestEnterRefusesChangedCheckout(t *testing.T) {
 		w.sh(c.damage)
 		err := w.enter("task")
 		if err == nil || c.code != "" && code(err) != c.code || !strings.Contains(err.Error(), c.says) {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf(`%s: enter("task"): got %v, want the code and message of this case`, name, err)
 		}
 		w.sh(c.mend)
 	}
@@ -183,7 +183,7 @@ func TestEnterRefusesChangedCheckout(t *testing.T) {
 		t.Error(err)
 	}
 	if err := w.enter("none"); code(err) != wire.CodeWorkspaceMissing {
-		t.Error(err)
+		t.Errorf(`enter("none"): got %v, want code wire.CodeWorkspaceMissing`, err)
 	}
 }
 
@@ -202,13 +202,13 @@ func TestPrepareRunsBeforeEachSession(t *testing.T) {
 	path := filepath.Join(w.Dir, "task")
 	line := "task|other|" + w.repo + "|s3cret|" + path + "|0027"
 	if s := w.sh("cat workspaces/task/ran"); s != line+"\n"+line {
-		t.Errorf("%q", s)
+		t.Errorf("record of Prepare: got %q, want the same line for both sessions", s)
 	}
 	if s := w.sh("cat workspaces/task/words"); strings.Contains(s, "s3cret") || !strings.HasPrefix(s, "/bin/sh /") {
-		t.Errorf("%q", s)
+		t.Errorf(`got %q, want text without "s3cret" and starting with "/bin/sh /"`, s)
 	}
 	if s := w.sh("cd workspaces && rm task/ran && grep -r s3cret . || true; ls -A .records"); s != "task.json" {
-		t.Errorf("%q", s)
+		t.Errorf(`got %q, want "task.json"`, s)
 	}
 }
 
@@ -229,7 +229,7 @@ func TestFailedPrepareStartsNothing(t *testing.T) {
 		_, missing := os.Stat(filepath.Join(ws.Path, "printed"))
 		printed = missing == nil
 		if code(err) != wire.CodeWorkspaceFailed || !strings.Contains(err.Error(), "timeout") || printed && !strings.Contains(err.Error(), "waiting") {
-			t.Fatalf("%v", err)
+			t.Fatalf(`enter("slow"): got %v, want a timeout that includes the script's output`, err)
 		}
 	}
 	// A background process of the script neither delays the start nor makes it fail.
@@ -271,10 +271,10 @@ func TestFailedCreateLeavesNothing(t *testing.T) {
 	// An existing directory can contain a person's files, so Create refuses it and keeps them.
 	w.sh("mkdir -p elsewhere/task && echo mine >elsewhere/task/file")
 	if _, err := w.Create(t.Context(), wire.WorkspaceRequest{Name: "task", Root: w.dir + "/elsewhere"}); code(err) != wire.CodeExists {
-		t.Error(err)
+		t.Errorf("Create: got %v, want code wire.CodeExists", err)
 	}
 	if s := w.sh("cat elsewhere/task/file"); s != "mine" {
-		t.Error(s)
+		t.Errorf(`sh("cat elsewhere/task/file"): got %q, want "mine"`, s)
 	}
 	first := wire.WorkspaceRequest{Name: "task", Root: w.dir + "/roots/a"}
 	w.create(first)
@@ -291,7 +291,7 @@ func TestFailedCreateLeavesNothing(t *testing.T) {
 		return ""
 	}
 	if _, err := w.Create(t.Context(), wire.WorkspaceRequest{Name: "toolless", Repos: []wire.WorkspaceRepo{{URL: w.repo}}, Prepare: "touch " + w.dir + "/ran"}); code(err) != wire.CodeToolMissing || !strings.Contains(err.Error(), "git") {
-		t.Error(err)
+		t.Errorf(`Create: got %v, want code wire.CodeToolMissing and an error containing "git"`, err)
 	}
 }
 
@@ -325,7 +325,7 @@ func TestUnreadableWorkspaceRecordPreventsCreation(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, err := w.Create(t.Context(), wire.WorkspaceRequest{Name: "two"}); code(err) != wire.CodeWorkspaceFailed || !strings.Contains(err.Error(), "workspace one") {
-		t.Error(err)
+		t.Errorf(`Create: got %v, want code wire.CodeWorkspaceFailed and an error containing "workspace one"`, err)
 	}
 }
 
@@ -355,7 +355,7 @@ func TestFIFOInCheckoutDoesNotBlock(t *testing.T) {
 	}
 	g.answerTimeout = 200 * time.Millisecond
 	if err := g.checkout(t.Context(), r.Repos[0], path); code(err) != wire.CodeWorkspaceFailed || !strings.Contains(err.Error(), "did not report its origin") {
-		t.Error(err)
+		t.Errorf(`checkout(r.Repos[0], path): got %v, want code wire.CodeWorkspaceFailed and an error containing "did not report its origin"`, err)
 	}
 }
 
@@ -364,12 +364,12 @@ func TestMissingToolIsReportedBeforePrepare(t *testing.T) {
 	w := newTestManager(t)
 	w.create(wire.WorkspaceRequest{Name: "shell", Shell: w.dir + "/no-such-shell", Prepare: "touch " + w.dir + "/ran"})
 	if err := w.enter("shell"); code(err) != wire.CodeToolMissing || !strings.Contains(err.Error(), "no-such-shell") {
-		t.Error(err)
+		t.Errorf(`enter("shell"): got %v, want code wire.CodeToolMissing and an error containing "no-such-shell"`, err)
 	}
 	w.create(wire.WorkspaceRequest{Name: "git", Repos: []wire.WorkspaceRepo{{URL: w.repo}}, Prepare: "touch " + w.dir + "/ran"})
 	w.Getenv = func(k string) string { return map[string]string{"PATH": w.dir}[k] }
 	if err := w.enter("git"); code(err) != wire.CodeToolMissing || !strings.Contains(err.Error(), "git") {
-		t.Error(err)
+		t.Errorf(`enter("git"): got %v, want code wire.CodeToolMissing and an error containing "git"`, err)
 	}
 	if _, err := os.Stat(w.dir + "/ran"); err == nil {
 		t.Error("the prepare script ran")
@@ -383,7 +383,7 @@ func TestCreateUpdatesScripts(t *testing.T) {
 	w.create(req)
 	w.sh("touch workspaces/task/work")
 	if err := w.enter("task"); code(err) != wire.CodeWorkspaceFailed {
-		t.Error(err)
+		t.Errorf(`enter("task"): got %v, want code wire.CodeWorkspaceFailed`, err)
 	}
 	req.Prepare = "test -e work"
 	w.create(req)
@@ -415,7 +415,7 @@ func TestRemoveRunsCleanupOnceAndDeletesWorkspace(t *testing.T) {
 	// An interrupted removal continues without running the cleanup script again.
 	stopped := errors.New("stopped")
 	if _, err := w.Remove(t.Context(), "task", wire.WorkspaceRemoval{Discard: true}, func() (int, error) { return 0, nil }, func() error { return stopped }); !errors.Is(err, stopped) {
-		t.Error(err)
+		t.Errorf("Remove: got %v, want error %v", err, stopped)
 	}
 	if err := w.enter("task"); code(err) != wire.CodeConflict && code(err) != wire.CodeWorkspaceFailed {
 		t.Errorf("entered during the removal: %v", err)
@@ -425,13 +425,13 @@ func TestRemoveRunsCleanupOnceAndDeletesWorkspace(t *testing.T) {
 		t.Fatal(err)
 	}
 	if s := w.sh("cat cleaned; ls -A workspaces workspaces/.records"); s != "task\nworkspaces:\n.records\n\nworkspaces/.records:" {
-		t.Errorf("%q", s)
+		t.Errorf(`got %q, want "task\nworkspaces:\n.records\n\nworkspaces/.records:"`, s)
 	}
 	if done.Name != "task" {
-		t.Errorf("%+v", done)
+		t.Errorf(`done = %+v, want done.Name = "task"`, done)
 	}
 	if _, err := w.remove("task"); code(err) != wire.CodeWorkspaceMissing {
-		t.Error(err)
+		t.Errorf(`remove("task"): got %v, want code wire.CodeWorkspaceMissing`, err)
 	}
 	w.create(wire.WorkspaceRequest{Name: "hidden", Cleanup: "touch $OLDPWD/cleaned"})
 	w.sh("cd workspaces && mv hidden aside && ln -s hidden hidden") // `hidden` is now a symlink to itself
@@ -444,11 +444,11 @@ func TestRemoveRunsCleanupOnceAndDeletesWorkspace(t *testing.T) {
 	}
 	w.create(wire.WorkspaceRequest{Name: "loud", Cleanup: "echo cannot; exit 4"})
 	if done, err := w.remove("loud"); err != nil || done.Cleanup != "exit status 4" || done.Tail != "cannot\n" {
-		t.Errorf("%+v, %v", done, err)
+		t.Errorf(`remove("loud"): got done %+v, error %v; want done.Cleanup = "exit status 4", done.Tail = "cannot\n" and no error`, done, err)
 	}
 	w.create(wire.WorkspaceRequest{Name: "stuck", Cleanup: "sleep 1000", TimeoutS: 0.2})
 	if done, err := w.remove("stuck"); err != nil || !strings.Contains(done.Cleanup, "timeout") {
-		t.Errorf("%+v, %v", done, err)
+		t.Errorf(`remove("stuck"): got done %+v, error %v; want done.Cleanup containing "timeout" and no error`, done, err)
 	}
 }
 
@@ -465,10 +465,10 @@ func TestPrepareRunsForOneSessionAtATime(t *testing.T) {
 	}
 	wg.Wait()
 	if s := w.sh("wc -l <workspaces/task/ran"); s != "6" {
-		t.Error(s)
+		t.Errorf(`got %q, want "6"`, s)
 	}
 	if len(w.locks) != 0 {
-		t.Errorf("%v", w.locks)
+		t.Errorf("w.locks = %v, want nothing", w.locks)
 	}
 }
 
@@ -504,11 +504,11 @@ func TestInvalidRequestsAreRefused(t *testing.T) {
 	} {
 		_, err := w.Create(t.Context(), req)
 		if code(err) != wire.CodeBadRequest || strings.Contains(err.Error(), "s3cret") {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf(`%s: Create: got %v, want code wire.CodeBadRequest and an error without "s3cret"`, name, err)
 		}
 	}
 	if s := w.sh("ls -A; ls -A workspaces 2>/dev/null || true"); strings.Contains(s, "x") {
-		t.Error(s)
+		t.Errorf(`got %q, want text without "x"`, s)
 	}
 }
 
@@ -524,7 +524,7 @@ func FuzzRecord(f *testing.F) {
 			t.Fatal(err)
 		}
 		if r, err := m.load("task"); err == nil && (r.Name != "task" || !filepath.IsAbs(r.Path)) {
-			t.Errorf("%+v", r)
+			t.Errorf(`load("task"): got %+v, want an error or a record of task with an absolute path`, r)
 		}
 		if _, err := m.List(); err != nil {
 			t.Error(err)
