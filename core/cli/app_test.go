@@ -86,7 +86,7 @@ func TestEveryCommandHasJSON(t *testing.T) {
 			var out strings.Builder
 			line := slices.Concat(strings.Fields(name), flags, []string{"--help"})
 			if Main(line, command.IO{Stdout: &out, Stderr: &out, Getenv: noVariables}, installenv.Build{}) != 0 {
-				t.Errorf("%s: %s", name, &out)
+				t.Errorf("%s: help: got %s, want exit 0", name, &out)
 			}
 		}
 	}

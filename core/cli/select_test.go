@@ -21,17 +21,17 @@ func TestLinkedMachineNeedsNoPlane(t *testing.T) {
 	a := inprocess.NewAgents(t)
 	a.Server.Close()
 	if _, errOut, exit := a.Run("stop", "web-1"); exit != 0 {
-		t.Error(exit, errOut)
+		t.Errorf("stop web-1: got exit %v, stderr %q; want exit 0", exit, errOut)
 	}
 	if _, errOut, exit := a.Run("stop", "web-1", "--dry-run"); exit != 0 || len(a.Opened) != 1 {
-		t.Error(exit, errOut, a.Opened)
+		t.Errorf("stop web-1 --dry-run: got exit %v, stderr %q, Opened %v; want exit 0 and 1 entry in Opened", exit, errOut, a.Opened)
 	}
 	// A label selector needs the plane, because only the plane knows the labels.
 	if _, errOut, exit := a.Run("stop", "-l", "env=prod"); exit != fault.Unreachable || len(a.Opened) != 1 {
-		t.Error(exit, errOut, a.Opened)
+		t.Errorf("stop -l env=prod: got exit %v, stderr %q, Opened %v; want exit fault.Unreachable and 1 entry in Opened", exit, errOut, a.Opened)
 	}
 	if _, errOut, exit := a.Run("exec", "-l", "env=prod", "--", "true"); exit != fault.ExecFailure {
-		t.Error(exit, errOut)
+		t.Errorf("exec -l env=prod: got exit %v, stderr %q; want exit fault.ExecFailure", exit, errOut)
 	}
 }
 
@@ -93,7 +93,7 @@ func TestDryRunConnectsToNothing(t *testing.T) {
 		}
 	}
 	if len(a.Opened) != 0 {
-		t.Error(a.Opened)
+		t.Errorf("Opened = %v, want nothing", a.Opened)
 	}
 }
 
@@ -114,13 +114,13 @@ func TestStaleLinkNameIsNotUninstalled(t *testing.T) {
 		return m, err
 	}
 	if m, err := find("web-1"); fault.Of(err) == nil || fault.Of(err).Code != "ambiguous" {
-		t.Errorf("%+v %v", m, err)
+		t.Errorf(`find("web-1"): got %+v, error %v; want an ambiguous name`, m, err)
 	}
 	if m, err := find(clitest.IDWeb); err != nil || m.Link == nil {
-		t.Errorf("%+v %v", m, err)
+		t.Errorf("find(clitest.IDWeb): got %+v, error %v; want Link set and no error", m, err)
 	}
 	if m, err := find("db-9"); err != nil || m.Link == nil || m.Link.Host != "db-9.example" {
-		t.Errorf("%+v %v", m, err)
+		t.Errorf(`find("db-9"): got %+v, error %v; want Link set, Link.Host = "db-9.example" and no error`, m, err)
 	}
 	if _, err := find("db"); fault.Of(err) == nil || fault.Of(err).Exit != fault.NotFound {
 		t.Error("a prefix was taken: ", err)

@@ -94,7 +94,7 @@ func TestFlagsWorkAnywhereAndKeepCommas(t *testing.T) {
 		}
 		g.Again = nil
 		if d := cmp.Diff(c.want, *g, cmp.Transformer("nil", func(s []string) string { return fmt.Sprint(s) })); d != "" {
-			t.Errorf("%s: %s", c.line, d)
+			t.Errorf(`%s: Diff: got %s, want ""`, c.line, d)
 		}
 	}
 }
@@ -133,7 +133,7 @@ func TestErrorIsTextOrJSON(t *testing.T) {
 			t.Fatalf("exit %d, %q: %v", exit, e, err)
 		}
 		if d := cmp.Diff(wire.CLIError{Schema: "fleet.error/v1", Error: wire.CLIErrorDetail{Code: "not_found", Message: "no such thing", Hint: "look elsewhere", Exit: 5}}, doc); d != "" {
-			t.Error(d)
+			t.Errorf(`Diff: got %q, want ""`, d)
 		}
 	}
 	if _, exit, _, e := run(t, "do", "--json", "--nope"); exit != 2 || !strings.HasPrefix(e, `{"schema":"fleet.error/v1"`) {
@@ -196,7 +196,7 @@ func TestSecondInterruptEndsTheProcess(t *testing.T) {
 		}
 	}
 	if s, ok := c.ProcessState.Sys().(syscall.WaitStatus); !ok || s.Signal() != syscall.SIGINT {
-		t.Errorf("%v", c.ProcessState)
+		t.Errorf("process: got %v, want it killed by SIGINT", c.ProcessState)
 	}
 }
 
@@ -236,14 +236,14 @@ func TestExternalCommandsExistOnlyAtTheTopLevel(t *testing.T) {
 	}
 	std := IO{Stdin: strings.NewReader(""), Stdout: &strings.Builder{}, Stderr: &strings.Builder{}, Getenv: func(string) string { return "" }}
 	if exit := app.run(t.Context(), []string{"fleet", "--plane", "https://p", "hello", "-x"}, std); exit != 7 || name != "hello" {
-		t.Fatal(exit, name)
+		t.Fatalf(`run: got exit %v, name %q; want exit 7 and name "hello"`, exit, name)
 	}
 	if diff := cmp.Diff([]string{"--plane=https://p", "-x"}, words); diff != "" {
-		t.Error(diff)
+		t.Errorf(`Diff: got %q, want ""`, diff)
 	}
 	name = ""
 	if exit := app.run(t.Context(), []string{"fleet", "group", "hello"}, std); exit != fault.Usage || name != "" {
-		t.Error(exit, name)
+		t.Errorf("run: got exit %v, name %q; want exit fault.Usage and empty name", exit, name)
 	}
 }
 
@@ -254,11 +254,11 @@ func TestHelpWrapsAtWidth(t *testing.T) {
 	for _, args := range [][]string{{"help"}, {"help", "do"}} {
 		var out strings.Builder
 		if exit := app.run(t.Context(), append([]string{"fleet"}, args...), IO{Stdout: &out, Getenv: func(string) string { return "" }}); exit != 0 {
-			t.Fatal(exit)
+			t.Fatalf("run: got exit %v, want 0", exit)
 		}
 		for line := range strings.Lines(out.String()) {
 			if n := len(strings.TrimSuffix(line, "\n")); n > Width || strings.HasSuffix(line, " \n") {
-				t.Errorf("%d: %q", n, line)
+				t.Errorf("help line: got %d, line %q; want it within the width and without a trailing space", n, line)
 			}
 		}
 		if args := len(args); args == 2 && !strings.Contains(out.String(), "\n\n  as it\n  is   typed\n\nlast\n") {
@@ -266,7 +266,7 @@ func TestHelpWrapsAtWidth(t *testing.T) {
 		}
 	}
 	if got := Wrap(strings.Repeat("x", 100)+" y", "  "); got != strings.Repeat("x", 100)+"\n  y" {
-		t.Errorf("%q", got)
+		t.Errorf("Wrap: got %q, want the long word unbroken on its own line", got)
 	}
 }
 
@@ -283,7 +283,7 @@ func TestGivenIgnoresConfiguration(t *testing.T) {
 			}}}}
 		var e strings.Builder
 		if exit := app.run(t.Context(), append([]string{"fleet"}, args...), IO{Stderr: &e, Getenv: func(string) string { return "" }}); exit != 0 {
-			t.Fatal(exit, e.String())
+			t.Fatalf("run: got exit %v, %q; want exit 0", exit, e.String())
 		}
 	}
 }
@@ -320,7 +320,7 @@ func TestUsageErrorMessages(t *testing.T) {
 		var out, errOut strings.Builder
 		code := app.Main(append([]string{"t"}, strings.Fields(c.args)...), IO{Stdin: strings.NewReader(""), Stdout: &out, Stderr: &errOut, Getenv: os.Getenv})
 		if code != fault.Usage || out.String() != "" || errOut.String() != c.want {
-			t.Errorf("%s: %d, %q, %q", c.args, code, out.String(), errOut.String())
+			t.Errorf("%s: Main: got code %d, output %q, %q; want a usage error with this case's message on stderr only", c.args, code, out.String(), errOut.String())
 		}
 	}
 }
@@ -347,7 +347,7 @@ func TestChoiceFlagFromEverySource(t *testing.T) {
 			}}
 		app.Main(append([]string{"t", "do"}, strings.Fields(tt.arg)...), IO{Stdin: strings.NewReader(""), Stdout: &out, Stderr: &errOut, Getenv: os.Getenv})
 		if got := out.String() + errOut.String(); got != tt.want {
-			t.Errorf("%+v: %q", tt, got)
+			t.Errorf("%+v: got %q, want %q", tt, got, tt.want)
 		}
 	}
 }
@@ -397,7 +397,7 @@ func TestDistanceCountsTypos(t *testing.T) {
 		}
 	}
 	if near := Nearest("zzzzz", []string{"exec", "logs"}); len(near) != 0 {
-		t.Error(near)
+		t.Errorf("Nearest: got %v, want nothing", near)
 	}
 }
 

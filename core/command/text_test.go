@@ -18,7 +18,7 @@ const harmlessHostile = `a\x1b[31mb\u009bc\u202ed\x00\r\te\nf\xffg\u007fh\u200bi
 
 func TestFitEscapesBeforeItCuts(t *testing.T) {
 	if got := printable.Fit("a\x1b[0mb", 4); got != `a\x…` {
-		t.Error(got)
+		t.Errorf(`Fit("a\x1b[0mb", 4): got %q, want "a\\x…"`, got)
 	}
 }
 
@@ -47,7 +47,7 @@ func TestPrintfEscapesOnlyArguments(t *testing.T) {
 	b.Reset()
 	out.Println("a\n", "b")
 	if err := out.Columns([][]string{{"x", "y"}, {"a\tb", "c\nd"}}); err != nil || b.String() != "a\\n b\nx     y\na\\tb  c\\nd\n" {
-		t.Errorf("%q", b.String())
+		t.Errorf(`Columns: got %q, want "a\\n b\nx     y\na\\tb  c\\nd\n" and no error`, b.String())
 	}
 }
 
@@ -66,10 +66,10 @@ func TestJSONEscapesWhatTerminalsExecute(t *testing.T) {
 		t.Fatal(err)
 	}
 	if printable.Text(b.String()) != b.String() {
-		t.Errorf("%q", b.String())
+		t.Errorf("JSON: got %q, want only printable text", b.String())
 	}
 	var back map[string]string
 	if err := json.Unmarshal(b.Bytes(), &back); err != nil || back["<"+text] != text {
-		t.Errorf("%v: %q", err, back)
+		t.Errorf("json.Unmarshal: got error %v, back %q; want the original text after a round trip", err, back)
 	}
 }

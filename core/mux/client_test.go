@@ -24,6 +24,6 @@ func TestFrozenServerIsReported(t *testing.T) {
 	defer cancel()
 	_, err = (&Server{socket: path}).Call(ctx, Hello{Op: OpToken})
 	if err == nil || !strings.Contains(fault.Of(err).Hint, "--no-mux") {
-		t.Error(err)
+		t.Errorf(`Call: got %v, want an error with hint containing "--no-mux"`, err)
 	}
 }

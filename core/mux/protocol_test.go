@@ -21,7 +21,7 @@ func TestReadMessageLeavesFollowingBytes(t *testing.T) {
 	b.WriteString("\x00\x00stream")
 	var got Hello
 	if err := ReadMessage(&b, &got); err != nil || !cmp.Equal(want, got) {
-		t.Fatal(got, err)
+		t.Fatalf("ReadMessage: got %v, error %v; want the message that was written", got, err)
 	}
 	if b.String() != "\x00\x00stream" {
 		t.Errorf("%q is left", b.String())

@@ -30,12 +30,12 @@ func TestBuildsForOtherPlatforms(t *testing.T) { // R3
 	}
 	for _, bad := range []string{own, writeBuild(t, "not a program")} {
 		if _, err := c.Install(t.Context(), own, bad); err == nil || fault.Of(err).Exit != fault.Usage {
-			t.Errorf("%s: %v", bad, err)
+			t.Errorf("%s: Install: got %v, want an error with exit fault.Usage", bad, err)
 		}
 	}
 	builds, _, err := c.BuildsFor("linux", "arm")
 	if err != nil || len(builds) != 1 {
-		t.Fatal(builds, err)
+		t.Fatalf(`BuildsFor("linux", "arm"): got builds %v, error %v; want 1 entry in builds and no error`, builds, err)
 	}
 	if program, err := c.ReadBuild(builds[0]); string(program) != armHeader {
 		t.Errorf("got %.30q, %v", program, err)
@@ -90,7 +90,7 @@ func TestOldCopyThatHidesNewerPluginIsReported(t *testing.T) {
 		catalog.Dirs = append(catalog.Dirs, system.Dirs[1])
 		builds, warnings, err := catalog.BuildsFor(runtime.GOOS, runtime.GOARCH)
 		if runtime.GOOS == "linux" && (err != nil || len(builds) != 1 || (len(warnings) == 1) != c.warns) {
-			t.Errorf("%s: %v, %q, %v", c.packaged, builds, warnings, err)
+			t.Errorf("%s: BuildsFor: got builds %v, warnings %q, error %v; want one build, with a warning only if it hides a newer one", c.packaged, builds, warnings, err)
 		}
 	}
 }

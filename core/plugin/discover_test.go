@@ -40,7 +40,7 @@ func TestFilesWithOtherNamesAreIgnored(t *testing.T) { // R40
 			t.Fatal(err)
 		}
 		if s := stateOf(t, c, p); s.State != plugin.StateIgnored || s.Why == "" {
-			t.Errorf("%s: %+v", n, s)
+			t.Errorf("%s: stateOf(c, p): got %+v, want State = plugin.StateIgnored and non-empty Why", n, s)
 		}
 	}
 	if _, err := c.Find(sdk.KindProbe, "host"); err != nil {
@@ -78,7 +78,7 @@ func TestPluginThatOthersCanChangeIsRefused(t *testing.T) { // R40
 				t.Skip(err) // only root can create this case
 			}
 			if s := stateOf(t, c, path); s.State != plugin.StateRefused || s.Why == "" {
-				t.Errorf("%+v", s)
+				t.Errorf("stateOf(c, path): got %+v, want State = plugin.StateRefused and non-empty Why", s)
 			}
 			_, err := c.LaunchProbe(within(t, 30*time.Second), "bad-fine")
 			clear(t, err, plugin.CodeNotTaken, path, "is not allowed to run")
@@ -117,7 +117,7 @@ func TestUnlockedPluginDoesNotRun(t *testing.T) { // R40
 	_, err := c.LaunchProbe(within(t, 30*time.Second), "bad-fine")
 	var e *fault.Error
 	if !errors.As(err, &e) || e.Code != plugin.CodeNotTaken || !strings.Contains(e.Hint, "fleet plugin install "+path) {
-		t.Fatalf("%v", err)
+		t.Fatalf("unlocked plugin: got %v, want a refusal with a hint to install it", err)
 	}
 	// A lock file in the person's plugin directory is ignored, because the build did not
 	// write it.
@@ -129,7 +129,7 @@ func TestUnlockedPluginDoesNotRun(t *testing.T) { // R40
 		t.Fatal(err)
 	}
 	if _, err := c.LaunchProbe(within(t, 30*time.Second), "bad-fine"); !errors.As(err, &e) || e.Code != plugin.CodeNotTaken {
-		t.Fatalf("%v", err)
+		t.Fatalf("LaunchProbe: got %v, want a refusal as not installed", err)
 	}
 }
 
@@ -171,7 +171,7 @@ func TestPluginsOfUnsafeOrTruncatedLockAreRefused(t *testing.T) { // R40
 		_, err := c.LaunchProbe(within(t, 30*time.Second), "bad-fine")
 		var e *fault.Error
 		if !errors.As(err, &e) || e.Code != plugin.CodeNotTaken || !strings.Contains(e.Msg, lock.FileName) {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("%s: bad lock file: got %v, want a refusal that names it", name, err)
 		}
 	}
 }
@@ -183,7 +183,7 @@ func TestOwnPluginsOfWritableLockAreRefused(t *testing.T) { // R40
 		t.Fatal(err)
 	}
 	if _, err := c.Find(sdk.KindProbe, "host"); err == nil || !strings.Contains(err.Error(), "other accounts can write") {
-		t.Error(err)
+		t.Errorf(`Find(sdk.KindProbe, "host"): got %v, want an error containing "other accounts can write"`, err)
 	}
 }
 
@@ -197,14 +197,14 @@ func TestInstallLocksPluginAndRemoveUnlocksIt(t *testing.T) { // R40
 	}
 	st, err := os.Stat(p.Path)
 	if err != nil || st.Mode().Perm() != 0o755 || p.Version != "1.0.0" || p.FirstParty {
-		t.Errorf("%+v, %v", p, err)
+		t.Errorf("installed plugin: got %+v, error %v; want third-party version 1.0.0 with mode 0755", p, err)
 	}
 	run, err := c.LaunchProbe(within(t, 30*time.Second), "acme")
 	if err != nil {
 		t.Fatal(err)
 	}
 	if found, err := run.Probe(within(t, 30*time.Second), here(t)); err != nil || len(found) != 1 {
-		t.Errorf("%v, %v", found, err)
+		t.Errorf("Probe: got found %v, error %v; want 1 entry in found and no error", found, err)
 	}
 	run.Close()
 	if _, err := c.Install(within(t, 30*time.Second), src); err != nil {
@@ -281,11 +281,11 @@ func TestFirstPartyPluginsPassConformanceChecks(t *testing.T) {
 			}
 			for _, k := range doc.Checks {
 				if k.Status == "failed" {
-					t.Errorf("%s: %s", k.Name, k.Detail)
+					t.Errorf(`%s: Detail = %s, want Status other than "failed"`, k.Name, k.Detail)
 				}
 			}
 			if len(doc.Checks) < 7 || !doc.OK {
-				t.Errorf("%+v", doc)
+				t.Errorf("conformance: got %+v, want at least 7 checks, all passing", doc)
 			}
 		})
 	}
@@ -298,7 +298,7 @@ func TestBadPluginsFailConformanceChecks(t *testing.T) {
 	for _, way := range []string{"crash", "call-crash", "call-unlisted", "call-undescribed"} {
 		doc, err := c.Test(within(t, time.Minute), withBad(t, c, way), plugin.Ground{Host: here(t)})
 		if err != nil || doc.OK {
-			t.Errorf("%s: %+v, %v", way, doc, err)
+			t.Errorf("%s: Test: got doc %+v, error %v; want doc.OK = false and no error", way, doc, err)
 		}
 	}
 	nothingLeft(t, d)

@@ -176,7 +176,7 @@ func TestInvalidFindingsCauseError(t *testing.T) { // R15
 			t.Fatal(err)
 		}
 		if found, err := p.Probe(within(t, 30*time.Second), here(t)); err == nil {
-			t.Errorf("%s: %v", way, found)
+			t.Errorf("%s: Probe: got %v, want an error", way, found)
 		}
 		p.Close()
 		nothingLeft(t, d)
@@ -374,7 +374,7 @@ func TestMissingPluginErrorNamesDirectories(t *testing.T) { // R41
 	_, err := c.LaunchService(within(t, time.Second), "upstart")
 	var e *fault.Error
 	if !errors.As(err, &e) || e.Code != plugin.CodeMissing {
-		t.Fatal(err)
+		t.Fatalf("missing plugin: got %v, want plugin.CodeMissing", err)
 	}
 	for _, w := range []string{"fleet-service-upstart", "9.9.9", filepath.Join(d, "own"), filepath.Join(d, "mine")} {
 		if !strings.Contains(e.Msg, w) {

@@ -100,7 +100,7 @@ func withOwn(t testing.TB, d string) {
 		t.Fatal(err)
 	}
 	if out, err := exec.Command(filepath.Join(own, "fleet-plugins"), "lock", own).CombinedOutput(); err != nil {
-		t.Fatalf("%s: %s", err, out)
+		t.Fatalf("the command failed: %s, output %s", err, out)
 	}
 }
 
@@ -162,7 +162,7 @@ func launches(t testing.TB, home string) (names []string) {
 	t.Helper()
 	entries, err := os.ReadDir(filepath.Join(home, "run"))
 	if err != nil && !os.IsNotExist(err) {
-		t.Fatal(err)
+		t.Fatalf("os.ReadDir: got %v, want no error or a missing directory", err)
 	}
 	for _, e := range entries {
 		names = append(names, e.Name())

@@ -19,7 +19,7 @@ func TestGroupWithOtherMembersIsNotPrivate(t *testing.T) { // R40
 		{1000, 4242, false, "unknown"},
 	} {
 		if got := onlyMember(passwd, group, v.uid, v.gid); got != v.want {
-			t.Errorf("%s: %v", v.why, got)
+			t.Errorf("%s: onlyMember: got %v, want %v", v.why, got, v.want)
 		}
 	}
 }

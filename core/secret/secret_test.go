@@ -47,7 +47,7 @@ func TestParseDigestReversesHex(t *testing.T) {
 	d := New("").Digest()
 	back, err := ParseDigest(d.Hex())
 	if err != nil || back != d {
-		t.Fatal(back, err)
+		t.Fatalf("ParseDigest: got back %v, error %v; want back %v and no error", back, err, d)
 	}
 	for _, bad := range []string{"", "zz", d.Hex() + "00", strings.Repeat("g", 64)} {
 		if _, err := ParseDigest(bad); err == nil {

@@ -67,7 +67,7 @@ func TestConfiguredAlgorithmsKeepTheirOrder(t *testing.T) {
 		}
 	}
 	if conf.RekeyThreshold != 1<<20 {
-		t.Error(conf.RekeyThreshold)
+		t.Errorf("rekey threshold: got %v, want 1 MiB", conf.RekeyThreshold)
 	}
 }
 
@@ -98,7 +98,7 @@ func TestUnsupportedAlgorithmsAreRefused(t *testing.T) {
 	} {
 		err := allAlgorithms(&ssh.ClientConfig{}, c)
 		if f := fault.Of(err); f == nil || f.Code != "algorithms" || !strings.Contains(f.Msg, keyword) || f.Hint == "" {
-			t.Errorf("%s: %v", keyword, err)
+			t.Errorf(`%s: allAlgorithms: got %v, want a fault with code "algorithms", message containing %q and non-empty hint`, keyword, err, keyword)
 		}
 	}
 }
@@ -114,10 +114,10 @@ func TestPinsDecideHostKeyAlgorithms(t *testing.T) { // R2
 	} {
 		got, err := (&Peer{Config: &sshconfig.Config{HostKeyAlgorithms: c.asked}, pins: pins}).HostKeyAlgorithms()
 		if !slices.Equal(got, c.want) || (err == nil) != (c.want != nil) {
-			t.Errorf("%s: %q, %v", what, got, err)
+			t.Errorf("%s: HostKeyAlgorithms: got %q, error %v; want the algorithms of this case, or an error if there are none", what, got, err)
 		}
 		if f := fault.Of(err); f != nil && f.Exit != fault.HostKey {
-			t.Errorf("%s: %v", what, err)
+			t.Errorf("%s: HostKeyAlgorithms: got %v, want exit fault.HostKey", what, err)
 		}
 	}
 }
@@ -143,10 +143,10 @@ func TestKeysAreOfferedAsConfigured(t *testing.T) {
 	} {
 		s, why := signerFor(c.key, &sshconfig.Config{PubkeyAcceptedAlgorithms: c.asked, RequiredRSASize: c.bits})
 		if (s != nil) != c.taken || (why == "") != c.taken {
-			t.Errorf("%s: %v, %q", what, s, why)
+			t.Errorf("%s: signerFor: got %v, why %q; want either a signer or a reason, as this case requires", what, s, why)
 		}
 		if m, ok := s.(ssh.MultiAlgorithmSigner); c.algos != nil && (!ok || !slices.Equal(m.Algorithms(), c.algos)) {
-			t.Errorf("%s: %v", what, s)
+			t.Errorf("%s: signer: got %v, want the configured algorithms", what, s)
 		}
 	}
 }
@@ -162,7 +162,7 @@ func TestConfigurationMustAllowPublicKeys(t *testing.T) {
 		"switched off":       {sshconfig.Config{NoPubkeyAuthentication: true}, false},
 	} {
 		if err := checkPublicKeyAllowed(&c.conf); (err == nil) != c.ok || err != nil && fault.Of(err).Hint == "" {
-			t.Errorf("%s: %v", what, err)
+			t.Errorf("%s: checkPublicKeyAllowed(&c.conf): got %v, want an error with a hint only if public keys are disabled", what, err)
 		}
 	}
 }
@@ -182,7 +182,7 @@ func TestKeepaliveIsNeverSlowerThanDefault(t *testing.T) { // R32
 	} {
 		every, patience := keepaliveTimes(&sshconfig.Config{ServerAliveInterval: c.interval, ServerAliveCountMax: c.count})
 		if every != c.every || patience != c.patience {
-			t.Errorf("%s: %s, %s", what, every, patience)
+			t.Errorf("%s: keepaliveTimes: got every %s, patience %s; want every %v and patience %v", what, every, patience, c.every, c.patience)
 		}
 	}
 }
@@ -200,7 +200,7 @@ func TestCASignatureAlgorithmsAreEnforced(t *testing.T) {
 		"not in the list":  {[]string{ssh.KeyAlgoED25519}, ssh.KeyAlgoRSASHA256, false},
 	} {
 		if ok := signedAsAllowed(&sshconfig.Config{CASignatureAlgorithms: c.asked}, cert(c.format)); ok != c.ok {
-			t.Errorf("%s: %v", what, ok)
+			t.Errorf("%s: signedAsAllowed: got %v, want %v", what, ok, c.ok)
 		}
 	}
 	if ed, _ := signers(t); !signedAsAllowed(&sshconfig.Config{}, ed.PublicKey()) {

@@ -43,7 +43,7 @@ func TestConfiguredAlgorithmsAreUsed(t *testing.T) {
 	o.with(func(c *sshconfig.Config) { c.KexAlgorithms = []string{"diffie-hellman-group14-sha1"} }).dial(t)
 	_, err := ssh.Dial(t.Context(), o.with(func(c *sshconfig.Config) { c.Ciphers = []string{"aes128-gcm@openssh.com"} }).params)
 	if f := fault.Of(err); f == nil || f.Exit != fault.Unreachable || !strings.Contains(f.Msg, "aes128-gcm@openssh.com") {
-		t.Error(err)
+		t.Errorf(`Dial: got %v, want a fault with exit fault.Unreachable and message containing "aes128-gcm@openssh.com"`, err)
 	}
 }
 
@@ -105,7 +105,7 @@ func TestPublicKeyFileSelectsAgentKey(t *testing.T) {
 	add := exec.CommandContext(t.Context(), "ssh-add", "-q", s.KeyPath())
 	add.Env = append(os.Environ(), "SSH_AUTH_SOCK="+sock)
 	if out, err := add.CombinedOutput(); err != nil {
-		t.Fatalf("%v: %s", err, out)
+		t.Fatalf("the command failed: %v, output %s", err, out)
 	}
 	pub, err := os.ReadFile(s.KeyPath() + ".pub")
 	if err != nil {
@@ -129,6 +129,6 @@ func TestConnectTimeoutCoversKeyExchange(t *testing.T) {
 	o.params.Dial = func(context.Context, *sshconfig.Config) (net.Conn, error) { return near, nil }
 	_, err := ssh.Dial(t.Context(), o.params)
 	if f := fault.Of(err); f == nil || f.Exit != fault.Unreachable || !strings.Contains(f.Msg, "50ms") {
-		t.Fatal(err)
+		t.Fatalf(`Dial: got %v, want a fault with exit fault.Unreachable and message containing "50ms"`, err)
 	}
 }

@@ -86,7 +86,7 @@ func TestOnlyProbesRunBeforeConfirmation(t *testing.T) { // R2
 	}
 	f, err := c.Facts(t.Context())
 	if err != nil || f.GOOS != "linux" || f.UID != os.Getuid() || f.Supported() != nil {
-		t.Fatalf("%+v, %v", f, err)
+		t.Fatalf("Facts: got %+v, error %v; want this system and UID, and a supported host", f, err)
 	}
 	target := filepath.Join(t.TempDir(), "x")
 	_, err1 := c.Run(t.Context(), hostshell.Script{Body: "true"})
@@ -141,7 +141,7 @@ func TestChangedKeyStopsConnection(t *testing.T) { // R2
 	}
 	_, err := fleetssh.Dial(t.Context(), o.params)
 	if f := fault.Of(err); f == nil || f.Exit != fault.HostKey || !strings.Contains(f.Msg, "host key changed: ") {
-		t.Fatal(err)
+		t.Fatalf(`Dial: got %v, want a fault with exit fault.HostKey and message containing "host key changed: "`, err)
 	}
 }
 
@@ -227,7 +227,7 @@ func TestScriptsWithForcedCommandsAndNoise(t *testing.T) {
 			c := operator(t, server(t, "ForceCommand "+file)).confirmed(t)
 			r, err := c.Run(t.Context(), hostshell.Script{Body: "cat; exit 5", Input: []byte("x\ny")})
 			if err != nil || string(r.Stdout) != "x\ny" || r.Exit != 5 {
-				t.Fatalf("%+v, %v", r, err)
+				t.Fatalf(`Run: got %+v, error %v; want "x\ny" and exit 5`, r, err)
 			}
 		})
 	}
@@ -249,7 +249,7 @@ func TestEndedIdleShellIsReplaced(t *testing.T) {
 			t.Fatal(err)
 		}
 		if r, err := c.Run(t.Context(), hostshell.Script{Body: "echo $$"}); err != nil || string(r.Stdout) == fmt.Sprintln(pid) {
-			t.Fatalf("%+v, %v", r, err)
+			t.Fatalf("Run: got %+v, error %v; want a new shell", r, err)
 		}
 	}
 }
@@ -268,14 +268,14 @@ func TestUploadBySFTPOrCat(t *testing.T) {
 			var last int64
 			how, err := c.Upload(t.Context(), target, bytes.NewReader(data), int64(len(data)), func(n int64) { last = n })
 			if err != nil || how != name || last != int64(len(data)) {
-				t.Fatal(how, last, err)
+				t.Fatalf("Upload: got how %v, last %v, error %v; want the method of this case and progress up to the full size", how, last, err)
 			}
 			got, err := os.ReadFile(target)
 			if err != nil || sha256.Sum256(got) != sha256.Sum256(data) {
 				t.Fatal("other bytes arrived", err)
 			}
 			if st, _ := os.Stat(target); st.Mode().Perm() != 0o600 {
-				t.Error(st.Mode())
+				t.Errorf("os.Stat(target): got %v, want mode 0600", st.Mode())
 			}
 			if _, err := c.Upload(t.Context(), "/nonexistent/x", bytes.NewReader(data), int64(len(data)), nil); err == nil {
 				t.Error("an upload to a missing directory succeeded")
@@ -312,11 +312,11 @@ func TestStreamAndUnixChannelCarryData(t *testing.T) {
 	}
 	for name, conn := range map[string]net.Conn{"channel": channel, "stream": stream} {
 		if _, err := conn.Write([]byte("hello")); err != nil {
-			t.Fatal(name, err)
+			t.Fatalf("Write failed: name %v, %v", name, err)
 		}
 		buf := make([]byte, 5)
 		if _, err := io.ReadFull(conn, buf); err != nil || string(buf) != "hello" {
-			t.Fatal(name, string(buf), err)
+			t.Fatalf(`io.ReadFull(conn, buf): got name %v, buf %q, error %v; want buf "hello" and no error`, name, string(buf), err)
 		}
 		conn.Close()
 	}
@@ -354,7 +354,7 @@ func TestConnectionErrorsNameCause(t *testing.T) {
 		p.Config = &conf
 		_, err := fleetssh.Dial(t.Context(), p)
 		if f := fault.Of(err); f == nil || f.Exit != fault.Unreachable || !strings.Contains(f.Msg, c.words) {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("%s: Dial: got %v, want a fault with exit fault.Unreachable and message containing %q", name, err, c.words)
 		}
 	}
 	p, conf := o.params, *o.params.Config

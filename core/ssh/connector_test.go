@@ -53,7 +53,7 @@ func TestTrustSaysWhyThereIsNoEvidence(t *testing.T) { // R2
 		}
 		_, err = (&Connector{}).Decide(t.Context(), p.SeenKey(), Confirmation{Trust: c.trust})
 		if f := fault.Of(err); f == nil || f.Code != "host_key_unknown" || !strings.Contains(f.Msg, c.why) || !strings.Contains(f.Hint, c.hint) {
-			t.Errorf("%s: %+v", name, f)
+			t.Errorf(`%s: Decide: got %+v, want a fault with code "host_key_unknown", message containing %q and hint containing %q`, name, f, c.why, c.hint)
 		}
 	}
 }
@@ -63,7 +63,7 @@ func TestUnreadableKnownHostsFileStopsConnection(t *testing.T) { // R2
 	_, err := newPeer(&sshconfig.Config{Alias: "box", HostName: "box", Port: 22, User: "dana", UserKnownHostsFiles: []string{dir}},
 		hostkey.Server{Name: "box"}, hostkey.OpenStore(t.TempDir()), false, t.Logf)
 	if f := fault.Of(err); f == nil || f.Exit != fault.HostKey || !strings.Contains(f.Msg, dir) || !strings.Contains(f.Hint, "UserKnownHostsFile") {
-		t.Errorf("%+v", f)
+		t.Errorf(`newPeer: got %+v, want a fault with exit fault.HostKey, message containing %q and hint containing "UserKnownHostsFile"`, f, dir)
 	}
 }
 
@@ -81,7 +81,7 @@ func TestHostKeyAlgorithmsRunWhileKeyIsChecked(t *testing.T) {
 	wg.Go(func() { p.CheckKey(host.PublicKey()) })
 	wg.Go(func() {
 		if _, err := p.HostKeyAlgorithms(); err == nil || strings.Contains(fault.Of(err).Hint, "SHA256:") {
-			t.Errorf("%+v", err)
+			t.Errorf(`HostKeyAlgorithms: got %+v, want an error with hint without "SHA256:"`, err)
 		}
 	})
 	wg.Wait()
@@ -101,7 +101,7 @@ func TestChangedKeyWithCertificateNeedsNoFingerprint(t *testing.T) { // R2
 	changed, _ := signers(t)
 	for _, err := range []error{p.CheckKey(changed.PublicKey()), p.noCommonAlgorithm("no common algorithm")} {
 		if f := fault.Of(err); f == nil || f.Exit != fault.HostKey || !strings.HasSuffix(f.Hint, "\nfleet trust box -p 22 --trust cert-authority") {
-			t.Errorf("%+v", f)
+			t.Errorf("changed key: got %+v, want a host key fault with a hint to trust the certificate authority", f)
 		}
 	}
 }
@@ -117,6 +117,6 @@ func TestHostKeyTypeErrorNamesPinAndConfiguration(t *testing.T) { // R2
 	}
 	f = fault.Of(p.noCommonAlgorithm("no common algorithm for host key; we offered: [ssh-ed25519]"))
 	if !strings.HasSuffix(f.Msg, "no longer has a host key of the pinned type ssh-ed25519: no common algorithm for host key; we offered: [ssh-ed25519]") {
-		t.Errorf("%+v", f)
+		t.Errorf("noCommonAlgorithm: got %+v, want a message that names the pinned type", f)
 	}
 }

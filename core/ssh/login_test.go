@@ -58,7 +58,7 @@ func agentOf(t *testing.T, strangers int, files ...string) string {
 		add := exec.Command("ssh-add", "-q", f)
 		add.Env = append(os.Environ(), "SSH_AUTH_SOCK="+sock)
 		if out, err := add.CombinedOutput(); err != nil {
-			t.Fatalf("%v: %s", err, out)
+			t.Fatalf("ssh-add failed: %v, output %s", err, out)
 		}
 	}
 	return sock
@@ -96,14 +96,14 @@ func TestIdentitiesOnlyOffersNoOtherAgentKeys(t *testing.T) {
 	})
 	_, err := fleetssh.Dial(t.Context(), o.params)
 	if f := fault.Of(err); f == nil || !strings.Contains(f.Msg, "Permission denied (publickey)") {
-		t.Errorf("%v", err)
+		t.Errorf(`Dial: got %v, want a fault with message containing "Permission denied (publickey)"`, err)
 	}
 }
 
 func keygen(t *testing.T, args ...string) {
 	t.Helper()
 	if out, err := exec.Command("ssh-keygen", append([]string{"-q"}, args...)...).CombinedOutput(); err != nil {
-		t.Fatalf("%v: %s", err, out)
+		t.Fatalf("ssh-keygen failed: %v, output %s", err, out)
 	}
 }
 
@@ -123,7 +123,7 @@ func TestEncryptedKeyNeedsAgent(t *testing.T) { // R32
 		o := operator(t, s).with(func(c *sshconfig.Config) { c.IdentityFiles = []string{file} })
 		_, err = fleetssh.Dial(t.Context(), o.params)
 		if f := fault.Of(err); f == nil || !strings.Contains(f.Hint, "load this key into ssh-agent first (ssh-add "+file+")") {
-			t.Errorf("%s: %v", format, err)
+			t.Errorf("%s: Dial: got %v, want a hint to add the key to ssh-agent", format, err)
 		}
 	}
 }
@@ -268,7 +268,7 @@ func TestErrorForServerThatRequiresPassword(t *testing.T) {
 		_, err := fleetssh.Dial(t.Context(), p)
 		f := fault.Of(err)
 		if f == nil || f.Exit != fault.Unreachable || f.Code != "auth_failed" {
-			t.Errorf("%s: %v", what, err)
+			t.Errorf(`%s: Dial: got %v, want a fault with exit fault.Unreachable and code "auth_failed"`, what, err)
 			continue
 		}
 		if needsKey := c.conf != twofold; strings.Contains(f.Hint, "ssh-copy-id -p ") != needsKey || strings.Contains(f.Hint, " -i "+key+" ") != needsKey {
@@ -290,12 +290,12 @@ func TestErrorForServerThatRequiresPassword(t *testing.T) {
 	p.Config = conf
 	_, err = fleetssh.Dial(t.Context(), p)
 	if f := fault.Of(err); f == nil || !strings.Contains(f.Msg, "there is no key to offer") || !strings.Contains(f.Hint, "ssh-keygen") {
-		t.Errorf("%v", err)
+		t.Errorf(`Dial: got %v, want a fault with message containing "there is no key to offer" and hint containing "ssh-keygen"`, err)
 	}
 	conf.MissingIdentities = []string{"/nonexistent/key"}
 	_, err = fleetssh.Dial(t.Context(), p)
 	if f := fault.Of(err); f == nil || !strings.Contains(f.Hint, "key file /nonexistent/key does not exist") {
-		t.Errorf("%v", err)
+		t.Errorf(`Dial: got %v, want a fault with hint containing "key file /nonexistent/key does not exist"`, err)
 	}
 }
 
@@ -343,7 +343,7 @@ func TestNextKeyIsTriedWhenOneDoesNotSign(t *testing.T) {
 	o = o.with(func(c *sshconfig.Config) { c.IdentityFiles = nil })
 	_, err = fleetssh.Dial(t.Context(), o.params)
 	if f := fault.Of(err); f == nil || !strings.Contains(f.Msg, "signing with that key failed") {
-		t.Errorf("%v", err)
+		t.Errorf(`Dial: got %v, want a fault with message containing "signing with that key failed"`, err)
 	}
 }
 
@@ -381,6 +381,6 @@ func TestOtherHostKeysAreShownButNotPinned(t *testing.T) { // R2
 	}
 	entries, err := o.pins.List()
 	if err != nil || len(entries) != 1 || len(entries[0].Keys) != 1 || entries[0].Keys[0].Type != ssh.KeyAlgoED25519 {
-		t.Errorf("%+v, %v", entries, err)
+		t.Errorf("List: got entries %+v, error %v; want one entry with only the ed25519 key", entries, err)
 	}
 }

@@ -73,10 +73,10 @@ func TestUploadMemoryIsLimited(t *testing.T) {
 				worst = max(worst, m.HeapAlloc)
 			})
 			if err != nil || how != tc.how {
-				t.Fatalf("%s, %v", how, err)
+				t.Fatalf("Upload: got how %s, error %v; want how %v and no error", how, err, tc.how)
 			}
 			if st, err := os.Stat(path); err != nil || st.Size() != size {
-				t.Errorf("%v, %v", st, err)
+				t.Errorf("uploaded file: got %v, error %v; want the full size", st, err)
 			}
 			if worst > before+most {
 				t.Errorf("an upload of %d MiB needed %d MiB of memory, want at most %d", size>>20, (worst-before)>>20, most>>20)

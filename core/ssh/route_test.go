@@ -164,10 +164,10 @@ func TestNoLoginToUnconfirmedJumpHost(t *testing.T) { // R2
 		t.Fatalf("%v", err)
 	}
 	if strings.Join(w.keys, "; ") != `h1 "" true; h2 "" false` {
-		t.Error(w.keys)
+		t.Errorf("host keys: got %v, want h1 confirmed and h2 unconfirmed", w.keys)
 	}
 	if log := second.Log(); strings.Contains(log, "publickey") || strings.Contains(log, "Connection from") && strings.Contains(log, "userauth-request") {
-		t.Error(log)
+		t.Errorf("server log: got %q, want no login attempt", log)
 	}
 }
 
@@ -177,11 +177,11 @@ func TestJumpHostsArePinnedPerChain(t *testing.T) { // R2
 	w.yes()
 	banner := make([]byte, 8)
 	if _, err := io.ReadFull(w.must(), banner); err != nil || string(banner) != "SSH-2.0-" {
-		t.Fatalf("%q, %v", banner, err)
+		t.Fatalf(`io.ReadFull: got banner %q, error %v; want banner "SSH-2.0-" and no error`, banner, err)
 	}
 	entries, err := w.pins.List()
 	if err != nil || len(entries) != 2 {
-		t.Fatalf("%+v, %v", entries, err)
+		t.Fatalf("List: got entries %+v, error %v; want 2 entries and no error", entries, err)
 	}
 	h1 := w.route.Chain.Jumps[0].HostKeyName()
 	chains := map[string]string{}
@@ -189,7 +189,7 @@ func TestJumpHostsArePinnedPerChain(t *testing.T) { // R2
 		chains[e.Name] = e.Chain
 	}
 	if chains[h1] != "" || chains[w.route.Chain.Jumps[1].HostKeyName()] != h1 {
-		t.Errorf("%v", chains)
+		t.Errorf("chains: got %v, want none for the first jump host, and the first for the second", chains)
 	}
 	w.route.Decide = func(_ context.Context, m hostkey.SeenKey) (string, error) {
 		t.Errorf("fleet asked again about the pinned key of %s", m.Place)
@@ -204,7 +204,7 @@ func TestUnpinnedDialPinsNothing(t *testing.T) {
 	w.route.Unpinned = true
 	w.must()
 	if entries, err := w.pins.List(); err != nil || len(entries) != 0 {
-		t.Errorf("%+v, %v", entries, err)
+		t.Errorf("List: got entries %+v, error %v; want no entries and no error", entries, err)
 	}
 }
 
@@ -221,7 +221,7 @@ func TestChangedJumpHostKeyStopsDial(t *testing.T) { // R2
 		t.Errorf("%v", err)
 	}
 	if strings.Contains(first.Log(), "publickey") {
-		t.Error(first.Log())
+		t.Errorf(`got %q, want text without "publickey"`, first.Log())
 	}
 }
 
@@ -230,7 +230,7 @@ func TestChangedJumpHostKeyStopsDial(t *testing.T) { // R2
 func TestOtherKeyTypeOnJumpHostIsAccepted(t *testing.T) { // R2
 	file := filepath.Join(t.TempDir(), "ecdsa")
 	if out, err := exec.Command("ssh-keygen", "-q", "-t", "ecdsa", "-N", "", "-f", file).CombinedOutput(); err != nil {
-		t.Fatal(string(out))
+		t.Fatalf("ssh-keygen failed: %q", string(out))
 	}
 	b, err := os.ReadFile(file + ".pub")
 	if err != nil {
@@ -257,7 +257,7 @@ func TestKnownHostsEvidenceForJumpHost(t *testing.T) { // R2
 	run := func(args ...string) {
 		t.Helper()
 		if out, err := exec.Command("ssh-keygen", append([]string{"-q"}, args...)...).CombinedOutput(); err != nil {
-			t.Fatal(string(out))
+			t.Fatalf("ssh-keygen failed: %q", string(out))
 		}
 	}
 	run("-t", "ed25519", "-N", "", "-f", ca)
@@ -286,7 +286,7 @@ func TestKnownHostsEvidenceForJumpHost(t *testing.T) { // R2
 		}
 		w.must()
 		if got != want {
-			t.Errorf("%s: %q", line, got)
+			t.Errorf("%s: got %q, want %q", line, got, want)
 		}
 	}
 	w := newWorld(t, first, target)
@@ -295,14 +295,14 @@ func TestKnownHostsEvidenceForJumpHost(t *testing.T) { // R2
 		t.Fatal(err)
 	}
 	if _, err := w.dial(); fault.Of(err) == nil || fault.Of(err).Code != "host_key_revoked" || !strings.Contains(err.Error(), "jump host ") {
-		t.Errorf("%v", err)
+		t.Errorf("dial: got %v, want host_key_revoked naming the jump host", err)
 	}
 }
 
 func TestJumpHostErrorsNameHostAndHint(t *testing.T) { // R32
 	encrypted := filepath.Join(t.TempDir(), "encrypted")
 	if out, err := exec.Command("ssh-keygen", "-q", "-t", "ed25519", "-N", "secret", "-f", encrypted).CombinedOutput(); err != nil {
-		t.Fatal(string(out))
+		t.Fatalf("ssh-keygen failed: %q", string(out))
 	}
 	first, second := sshServer(t, ""), sshServer(t, "AllowTcpForwarding no")
 	port := closedPort(t)
@@ -338,7 +338,7 @@ func TestLostJumpHostIsNamed(t *testing.T) { // R41
 	io.Copy(io.Discard, conn)
 	err := conn.(interface{ Lost() error }).Lost()
 	if f := fault.Of(err); f == nil || f.Exit != fault.Unreachable || !strings.Contains(f.Msg, "jump host "+w.route.Chain.Jumps[1].String()) {
-		t.Errorf("%v", err)
+		t.Errorf("Lost: got %v, want an unreachable fault that names the second jump host", err)
 	}
 }
 
@@ -418,7 +418,7 @@ func TestProxyCommandEndIsReported(t *testing.T) {
 			_, err := fleetssh.Dial(t.Context(), fleetssh.Params{Config: w.route.Chain.Target, Pins: w.pins, Chain: "ProxyCommand",
 				Dial: func(ctx context.Context, _ *sshconfig.Config) (net.Conn, error) { return w.route.Dial(ctx) }})
 			if f := fault.Of(err); f == nil || f.Exit != fault.Unreachable || !strings.Contains(f.Msg, `ended: exit status 4; its last output was "because"`) {
-				t.Error(err)
+				t.Errorf("Dial: got %v, want an unreachable fault with the command's exit status and last output", err)
 			}
 		})
 	}
@@ -435,7 +435,7 @@ func TestJumpHostBehindProxyCommand(t *testing.T) {
 	conn := w.must()
 	b := make([]byte, 8)
 	if _, err := io.ReadFull(conn, b); err != nil || string(b) != "SSH-2.0-" {
-		t.Fatalf("%q, %v", b, err)
+		t.Fatalf(`server greeting: got %q, error %v; want "SSH-2.0-"`, b, err)
 	}
 	conn.Close()
 	if !strings.HasPrefix(w.said.String(), "hello\n") { // cat can print an error after this line when the connection closes
@@ -443,7 +443,7 @@ func TestJumpHostBehindProxyCommand(t *testing.T) {
 	}
 	places := fleetssh.PlacesOf(w.route.Chain)
 	if places[0].Chain != "ProxyCommand" || places[1].Chain != "ProxyCommand,"+places[0].Name {
-		t.Errorf("%+v", places)
+		t.Errorf("PlacesOf: got %+v, want chains that start with ProxyCommand", places)
 	}
 }
 

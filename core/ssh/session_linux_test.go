@@ -46,7 +46,7 @@ func TestErrorNamesWhatRunsInsteadOfShell(t *testing.T) {
 			conn := operator(t, server(t, "ForceCommand "+c.forced)).confirmed(t)
 			_, err := conn.Run(t.Context(), hostshell.Script{Body: "true", Timeout: 30 * time.Second})
 			if f := fault.Of(err); f == nil || f.Code != c.code || f.Exit != fault.Refused || !strings.Contains(f.Msg, c.words) || f.Hint == "" {
-				t.Errorf("%v", err)
+				t.Errorf("Run: got %v, want a refusal with this case's code and message, and a hint", err)
 			}
 		})
 	}
@@ -58,7 +58,7 @@ func TestServerWithOneSessionIsSupported(t *testing.T) {
 	rand.Read(content)
 	path := filepath.Join(t.TempDir(), "x")
 	if how, err := c.Upload(t.Context(), path, bytes.NewReader(content), int64(len(content)), nil); err != nil || how != "sftp" {
-		t.Fatalf("%s, %v", how, err)
+		t.Fatalf(`Upload: got how %s, error %v; want how "sftp" and no error`, how, err)
 	}
 	shellOf := func() string {
 		t.Helper()
@@ -76,7 +76,7 @@ func TestServerWithOneSessionIsSupported(t *testing.T) {
 		wg.Go(func() {
 			b, err := c.RunOK(t.Context(), hostshell.Script{Body: "sleep 0.02; echo $1", Args: []string{strconv.Itoa(i)}})
 			if err != nil || string(b) != fmt.Sprintln(i) {
-				t.Errorf("%q, %v", b, err)
+				t.Errorf("RunOK: got %q, error %v; want the number that was echoed", b, err)
 			}
 		})
 	}
@@ -85,7 +85,7 @@ func TestServerWithOneSessionIsSupported(t *testing.T) {
 	// An upload uses the idle shell and leaves it open.
 	path += "2"
 	if how, err := c.Upload(t.Context(), path, bytes.NewReader(content), int64(len(content)), nil); err != nil || how != "cat" {
-		t.Fatalf("%s, %v", how, err)
+		t.Fatalf(`Upload: got how %s, error %v; want how "cat" and no error`, how, err)
 	}
 	if got, err := os.ReadFile(path); err != nil || !bytes.Equal(got, content) {
 		t.Errorf("%d bytes arrived: %v", len(got), err)
@@ -113,7 +113,7 @@ func TestServerWithOneSessionIsSupported(t *testing.T) {
 		io.WriteString(s, word)
 		got := make([]byte, len(word))
 		if _, err := io.ReadFull(s, got); err != nil || string(got) != word {
-			t.Errorf("%q, %v", got, err)
+			t.Errorf("io.ReadFull(s, got): got %q, error %v; want %v and no error", got, err, word)
 		}
 	}
 	if again := shellOf(); again != first {
@@ -129,7 +129,7 @@ func TestErrorForServerWithoutSessions(t *testing.T) {
 	c := operator(t, server(t, "MaxSessions 0")).confirmed(t)
 	_, err := c.Run(t.Context(), hostshell.Script{Body: "true"})
 	if f := fault.Of(err); f == nil || f.Code != "no_session" || !strings.Contains(f.Hint, "MaxSessions") {
-		t.Error(err)
+		t.Errorf(`Run: got %v, want a fault with code "no_session" and hint containing "MaxSessions"`, err)
 	}
 }
 
@@ -186,7 +186,7 @@ func TestWhyRefusedFindsCause(t *testing.T) {
 				t.Fatal("the server did not refuse the channel")
 			}
 			if why, err := c.WhyRefused(t.Context(), tc.path, err); why != tc.want || err != nil {
-				t.Errorf("%s, %v", why, err)
+				t.Errorf("WhyRefused: got why %s, error %v; want why %v and no error", why, err, tc.want)
 			}
 		})
 	}
@@ -212,10 +212,10 @@ func TestWhyRefusedFindsCause(t *testing.T) {
 			}
 		}
 		if refused := new(ssh.OpenChannelError); !errors.As(err, &refused) {
-			t.Fatal(err)
+			t.Fatalf("dial: got %v, want a refusal", err)
 		}
 		if why, err := c.WhyRefused(t.Context(), path, err); why != fleetssh.RefusedExhausted || err != nil {
-			t.Errorf("%s, %v", why, err)
+			t.Errorf("WhyRefused: got why %s, error %v; want why %v and no error", why, err, fleetssh.RefusedExhausted)
 		}
 	})
 }
@@ -256,7 +256,7 @@ func TestLoginIsRetriedWhenServerIsBusy(t *testing.T) {
 	defer second.Close()
 	_, err := fleetssh.Dial(t.Context(), o.params)
 	if f := fault.Of(err); f == nil || f.Code != "hung_up" || !strings.Contains(f.Hint, "MaxStartups") {
-		t.Error(err)
+		t.Errorf(`Dial: got %v, want a fault with code "hung_up" and hint containing "MaxStartups"`, err)
 	}
 }
 
@@ -273,6 +273,6 @@ func TestForeignSocketDirectoryIsRefused(t *testing.T) {
 	c := operator(t, server(t, "")).confirmed(t)
 	_, err := fleetssh.NewAgentSocket(c, agentpath.Dirs{Data: data, Runtime: link}, "m", nil).Dial(t.Context())
 	if f := fault.Of(err); f == nil || f.Code != "foreign_socket" {
-		t.Error(err)
+		t.Errorf(`Dial: got %v, want a fault with code "foreign_socket"`, err)
 	}
 }

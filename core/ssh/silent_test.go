@@ -107,7 +107,7 @@ func TestCommandsEndIfHostStopsAnswering(t *testing.T) {
 				select {
 				case err := <-ended:
 					if err == nil || fault.Of(err).Exit == 0 {
-						t.Errorf("%v", err)
+						t.Errorf("got %v, want an error with exit other than 0", err)
 					}
 				case <-time.After(30 * time.Second):
 					t.Error("the call did not end")

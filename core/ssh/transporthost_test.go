@@ -26,7 +26,7 @@ func TestTransportReportAboutTargetIsShown(t *testing.T) {
 		h.Lost(context.Background(), targetID, reason)
 		f := fault.Of(h.explain(context.Background(), errors.New("no stream")))
 		if f.Exit != fault.Unreachable || !strings.Contains(f.Msg, reason) || !strings.Contains(f.Msg, "proxy command") {
-			t.Errorf("%s: %d %s", reason, f.Exit, f.Msg)
+			t.Errorf(`%s: explain: got exit %d, message %s; want exit fault.Unreachable, message containing %q and message containing "proxy command"`, reason, f.Exit, f.Msg, reason)
 		}
 	}
 }

@@ -62,7 +62,7 @@ func TestUploadOverLongRoundTrip(t *testing.T) {
 				t.Errorf("%d bytes arrived, and they differ from those that were sent: %v", len(got), err)
 			}
 			if st, err := os.Stat(target); err != nil || st.Mode().Perm() != 0o600 {
-				t.Errorf("%v, %v", st.Mode(), err)
+				t.Errorf("os.Stat(target): got mode %v, error %v; want mode 0600 and no error", st.Mode(), err)
 			}
 		})
 	}
@@ -111,7 +111,7 @@ func BenchmarkUpload(b *testing.B) {
 				out, err := exec.CommandContext(b.Context(), "scp", "-q", "-F", "/dev/null", "-i", s.KeyPath(), "-o", "IdentitiesOnly=yes", "-o", "StrictHostKeyChecking=no",
 					"-o", "UserKnownHostsFile=/dev/null", "-P", strconv.Itoa(o.params.Config.Port), file, s.User()+"@127.0.0.1:"+filepath.Join(b.TempDir(), "y")).CombinedOutput()
 				if err != nil {
-					b.Fatalf("%v: %s", err, out)
+					b.Fatalf("the command failed: %v, output %s", err, out)
 				}
 			}
 		})

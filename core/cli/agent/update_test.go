@@ -29,7 +29,7 @@ func TestUpdateThatWaitsShowsEachStepOnce(t *testing.T) {
 			return nil, nil
 		})
 		if want := []string{"connect ok", "idle waiting", "idle ok", "upload ok"}; err != nil || !slices.Equal(shown, want) {
-			t.Errorf("%v, %q", err, shown)
+			t.Errorf("whenIdle: got error %v, shown %q; want shown %v and no error", err, shown, want)
 		}
 	})
 }

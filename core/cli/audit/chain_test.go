@@ -60,7 +60,7 @@ func TestAuditChainAcceptsOnlyRecordedRemovals(t *testing.T) {
 			err = chain.end(headOf(c.log[len(c.log)-1]))
 		}
 		if (err == nil) != (c.words == "") || err != nil && !strings.Contains(err.Error(), c.words) {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("%s: verifying the chain: got %v, want the result and message of this case", name, err)
 		}
 	}
 }

@@ -45,7 +45,7 @@ func TestAuditVerifyFindsEveryChange(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			p := inprocess.NewPlane(t)
 			if _, errOut, exit := p.Run("audit", "verify"); exit != 0 {
-				t.Fatal(errOut)
+				t.Fatalf("audit verify: got exit %v, stderr %q; want exit 0", exit, errOut)
 			}
 			before := p.State().AuditHead()
 			p.Lock()
@@ -73,9 +73,9 @@ func TestAuditVerifyResetAcceptsRestoredChain(t *testing.T) {
 	p.Run("audit", "verify")
 	p.Audit = p.Audit[:2]
 	if _, _, exit := p.Run("audit", "verify"); exit != fault.Failure {
-		t.Fatal(exit)
+		t.Fatalf("audit verify: got exit %v, want fault.Failure", exit)
 	}
 	if _, errOut, exit := p.Run("audit", "verify", "--reset"); exit != 0 || p.State().AuditHead().Seq != 2 {
-		t.Fatal(exit, errOut)
+		t.Fatalf("audit verify --reset: got exit %v, stderr %q; want exit 0 and audit head 2", exit, errOut)
 	}
 }

@@ -46,7 +46,7 @@ func teamWithReleases(b *testing.B, dir string, machines, releases int) func(arg
 		cmd.Env = []string{"HOME=" + env["HOME"], "PATH=" + env["PATH"]}
 		out, err := cmd.CombinedOutput()
 		if err != nil {
-			b.Fatalf("%s: %v: %.2000s", args, err, out)
+			b.Fatalf("%s: the command failed: %v, output %.2000s", args, err, out)
 		}
 		return string(out)
 	}

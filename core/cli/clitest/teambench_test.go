@@ -64,7 +64,7 @@ func BenchmarkTeamInDepot(b *testing.B) {
 			login.Env = []string{"HOME=" + home, "PATH=" + binaries}
 			b.StartTimer()
 			if out, err := login.CombinedOutput(); err != nil {
-				b.Fatalf("%v: %s", err, out)
+				b.Fatalf("the command failed: %v, output %s", err, out)
 			}
 			cpu += login.ProcessState.UserTime() + login.ProcessState.SystemTime()
 		}

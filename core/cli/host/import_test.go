@@ -16,7 +16,7 @@ func FuzzParseLinks(f *testing.F) {
 		}
 		for _, l := range doc.Links {
 			if !wire.IsMachineID(l.Machine) || l.Host == "" || l.Host[0] == '-' {
-				t.Errorf("%+v", l)
+				t.Errorf("parsed link: got %+v, want a machine ID and a host that is not an option", l)
 			}
 		}
 	})

@@ -21,13 +21,13 @@ func TestLinksFromOldURLAreImported(t *testing.T) {
 	p := inprocess.NewPlane(t)
 	doc := `{"schema":"fleet.links/v1","plane":"https://old.example","links":[{"machine":"` + clitest.IDWeb + `","host":"web"}]}`
 	if _, errOut, exit := p.RunWithInput(doc, "host", "import"); exit != 2 || !strings.Contains(errOut, "belong to the plane") {
-		t.Error(exit, errOut)
+		t.Errorf(`host import: got exit %v, stderr %q; want exit 2 and stderr containing "belong to the plane"`, exit, errOut)
 	}
 	if err := p.State().KeepURLs(t.Context(), "", "https://old.example"); err != nil {
 		t.Fatal(err)
 	}
 	if _, errOut, exit := p.RunWithInput(doc, "host", "import"); exit != 0 || !strings.HasPrefix(errOut, "1 links imported") {
-		t.Error(exit, errOut)
+		t.Errorf(`host import: got exit %v, stderr %q; want exit 0 and stderr starting with "1 links imported"`, exit, errOut)
 	}
 }
 
@@ -39,7 +39,7 @@ func TestExportedLinksCanBeImported(t *testing.T) {
 	}
 	doc, _, exit := a.Run("host", "export")
 	if exit != 0 {
-		t.Fatal(exit)
+		t.Fatalf("host export: got exit %v, want 0", exit)
 	}
 	b := inprocess.NewPlane(t)
 	if _, errOut, exit := b.RunWithInput(doc, "host", "import", "-"); exit != fault.Usage || !strings.Contains(errOut, a.URL) {
@@ -47,14 +47,14 @@ func TestExportedLinksCanBeImported(t *testing.T) {
 	}
 	doc = strings.ReplaceAll(doc, a.URL, b.URL)
 	if _, errOut, exit := b.RunWithInput(doc, "host", "import"); exit != 0 || !strings.Contains(errOut, "1 links imported") {
-		t.Fatal(exit, errOut)
+		t.Fatalf(`host import: got exit %v, stderr %q; want exit 0 and stderr containing "1 links imported"`, exit, errOut)
 	}
 	link.Last, link.At = "", ""
 	if links, _ := b.State().Links().All(); len(links) != 1 || links[0].Host != link.Host || links[0].Last != "" {
-		t.Error(links)
+		t.Errorf("All: got %v, want 1 entry, links[0].Host = %v and empty links[0].Last", links, link.Host)
 	}
 	if _, errOut, _ := b.RunWithInput(doc, "host", "import"); !strings.Contains(errOut, "0 links imported, 1 already existed") {
-		t.Error(errOut)
+		t.Errorf(`RunWithInput(doc, "host", "import"): got stderr %q, want text containing "0 links imported, 1 already existed"`, errOut)
 	}
 	for _, bad := range []string{"", "{}", doc + doc, strings.ReplaceAll(doc, "dana@web", "-oProxyCommand=x"), strings.ReplaceAll(doc, clitest.IDWeb, "m_x")} {
 		if _, _, exit := b.RunWithInput(bad, "host", "import"); exit != fault.Usage {
@@ -65,7 +65,7 @@ func TestExportedLinksCanBeImported(t *testing.T) {
 		t.Error("a prefix unlinked: ", exit, errOut)
 	}
 	if _, errOut, exit := b.Run("host", "unlink", "web-1"); exit != 0 {
-		t.Error(exit, errOut)
+		t.Errorf("host unlink web-1: got exit %v, stderr %q; want exit 0", exit, errOut)
 	}
 }
 
@@ -101,6 +101,6 @@ func TestImportOfOldExportKeepsWorkingLink(t *testing.T) {
 	}
 	_, errOut, exit := p.Run("host", "import", file)
 	if links, _ := p.State().Links().All(); exit != 0 || len(links) != 1 || links[0].Machine != clitest.IDWeb || !strings.Contains(errOut, "is already linked to machine") {
-		t.Error(exit, errOut, links)
+		t.Errorf("host import: got exit %v, stderr %q, links %v; want exit 0, the working link kept and a notice about it", exit, errOut, links)
 	}
 }

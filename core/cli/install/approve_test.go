@@ -128,11 +128,11 @@ func TestApproveSignsRequiredTouch(t *testing.T) {
 		return out.String(), errOut.String(), exit
 	}
 	if _, errOut, exit := run("approve", "abcd efgh"); exit != 2 || !strings.Contains(errOut, "--yes") || !strings.Contains(errOut, "none of which is verified") || strings.Contains(errOut, "\x1b") || touched != nil {
-		t.Fatal(exit, errOut)
+		t.Fatalf("approve: got exit %v, stderr %q; want exit 2, a clean request for --yes and no touch", exit, errOut)
 	}
 	out, errOut, exit := run("approve", "abcd-efgh", "--yes")
 	if exit != 0 || !strings.Contains(out, "belongs to dana") || !strings.Contains(errOut, "touch your security key") {
-		t.Fatal(exit, out, errOut)
+		t.Fatalf(`approve abcd-efgh --yes: got exit %v, stdout %q, stderr %q; want exit 0, stdout containing "belongs to dana" and stderr containing "touch your security key"`, exit, out, errOut)
 	}
 	if !strings.Contains(errOut, namesake+" is also named box") {
 		t.Errorf("approve does not report the machine of the same name: %s", errOut)
@@ -147,6 +147,6 @@ func TestApproveSignsRequiredTouch(t *testing.T) {
 	}
 	l.Close()
 	if _, errOut, exit := run("approve", "abcd-efgh", "--yes"); exit != 9 || !strings.Contains(errOut, "security key") {
-		t.Fatal(exit, errOut)
+		t.Fatalf(`approve abcd-efgh --yes: got exit %v, stderr %q; want exit 9 and stderr containing "security key"`, exit, errOut)
 	}
 }

@@ -21,13 +21,13 @@ func TestParseHosts(t *testing.T) {
 	base := install.Options{Labels: map[string]string{"env": "prod"}, Confirm: ssh.Confirmation{Fingerprints: make([]hostkey.Fingerprint, 0, 4)}}
 	got, err := parseHosts(strings.NewReader("# ours\n\nbox label.env=test label.rack=7\r\ndana@[::1]:2222  name=six fingerprint="+aFingerprint+"\n"), base)
 	if err != nil || len(got) != 2 {
-		t.Fatal(got, err)
+		t.Fatalf("parseHosts: got %v, error %v; want 2 entries and no error", got, err)
 	}
 	if got[0].Host != "box" || !maps.Equal(got[0].Labels, map[string]string{"env": "test", "rack": "7"}) || len(got[0].Confirm.Fingerprints) != 0 {
-		t.Errorf("%+v", got[0])
+		t.Errorf("parseHosts: got %+v, want box with two labels and no fingerprint", got[0])
 	}
 	if got[1].Name != "six" || !slices.Equal(got[1].Confirm.Fingerprints, []hostkey.Fingerprint{{Value: aFingerprint}}) || got[1].Labels["env"] != "prod" {
-		t.Errorf("%+v", got[1])
+		t.Errorf("parseHosts: got %+v, want six with its fingerprint and env=prod", got[1])
 	}
 	for text, words := range map[string]string{
 		"":                                  "contains no host",
@@ -44,7 +44,7 @@ func TestParseHosts(t *testing.T) {
 	} {
 		got, err := parseHosts(strings.NewReader(text), base)
 		if err == nil || !strings.Contains(err.Error(), words) || fault.Of(err).Exit != fault.Usage {
-			t.Errorf("%.20q: %v, %v", text, got, err)
+			t.Errorf("%.20q: parseHosts: got %v, error %v; want an error containing %q and exit fault.Usage", text, got, err, words)
 		}
 	}
 }
@@ -63,14 +63,14 @@ func FuzzHosts(f *testing.F) {
 		}
 		if err != nil {
 			if fault.Of(err).Exit != fault.Usage {
-				t.Fatal(err)
+				t.Fatalf("got %v, want exit fault.Usage", err)
 			}
 			return
 		}
 		seen := map[string]bool{}
 		for _, o := range got {
 			if _, err := sshconfig.ParseDestination(o.Host); err != nil || seen[o.Host] {
-				t.Fatalf("%q: %v", o.Host, err)
+				t.Fatalf("%q: ParseDestination: got %v, want a valid host that appears once", o.Host, err)
 			}
 			seen[o.Host] = true
 			if o.Name != "" && wire.CheckName(o.Name) != nil {
@@ -83,7 +83,7 @@ func FuzzHosts(f *testing.F) {
 			}
 			said := strings.Count(text, "=")
 			if len(o.Confirm.Fingerprints) < 1 || len(o.Confirm.Fingerprints) > 1+said {
-				t.Fatalf("%q", o.Confirm.Fingerprints)
+				t.Fatalf("fingerprints: got %q, want at least one, and none beyond those given", o.Confirm.Fingerprints)
 			}
 		}
 	})
@@ -93,7 +93,7 @@ func TestHostsFileAsPeopleSaveIt(t *testing.T) {
 	for name, form := range saved.Forms("a\tName=\"web\" Label.Rack='7' # Dana's\n\"b\"\n") {
 		got, err := parseHosts(strings.NewReader(form), install.Options{Labels: map[string]string{}})
 		if err != nil || len(got) != 2 || got[0].Host != "a" || got[0].Name != "web" || got[0].Labels["Rack"] != "7" || got[1].Host != "b" {
-			t.Errorf("%s: %+v, %v", name, got, err)
+			t.Errorf("%s: parseHosts: got %+v, error %v; want host a named web with Rack=7, then host b", name, got, err)
 		}
 	}
 }
@@ -115,7 +115,7 @@ func TestHostsFileRefusesNetworksAndSums(t *testing.T) {
 		"192.0.2.[1-6]": true, "ssh://Total": true, "dana@total": true, "total.example.org": true, "web-1-6": true, "[2001:db8::1]:22": true,
 	} {
 		if _, err := parseHosts(strings.NewReader(word), install.Options{}); (err == nil) != isHost {
-			t.Errorf("%s: %v", word, err)
+			t.Errorf("%s: parseHosts: got %v, want an error unless the line is a host", word, err)
 		}
 	}
 }

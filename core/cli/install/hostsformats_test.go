@@ -243,6 +243,6 @@ func TestOrdinaryListsOfHosts(t *testing.T) {
 func TestTableOfHostsCanHaveTitleAndWarnsOfCapitals(t *testing.T) {
 	got := hostsIn(t, "hosts.csv", []byte("Our servers;;\n\nas of May\nHOST;NAME;LABEL.ROLE\na.lan;a;web\n"))
 	if !strings.HasPrefix(got, "a.lan a ROLE=web\n") || !strings.Contains(got, "label.role") {
-		t.Error(got)
+		t.Errorf(`hostsIn: got %q, want text starting with "a.lan a ROLE=web\n" and containing "label.role"`, got)
 	}
 }

@@ -11,7 +11,7 @@ func TestCopyWithUsedSerialGetsCommandThatReplaces(t *testing.T) {
 	w := waitingCopies{copies: []imageCopy{flashed}, used: map[string]string{"SN1": "fen-1"}}
 	among := []copyDoc{flashed.doc()}
 	if lines := w.nextSteps(among); len(lines) != 1 || !strings.Contains(lines[0], among[0].Code+" --name fen-1 --replace") {
-		t.Error(lines)
+		t.Errorf("nextSteps(among): got %v, want one command with --name fen-1 --replace", lines)
 	}
 	w.copies[0].retired = true
 	if lines := w.nextSteps(among); lines != nil {

@@ -20,21 +20,21 @@ func TestDeleteRemovesLink(t *testing.T) {
 		}
 	}
 	if _, errOut, exit := p.Run("delete", clitest.IDWeb); exit != 0 {
-		t.Fatal(errOut)
+		t.Fatalf("delete: got exit %v, stderr %q; want exit 0", exit, errOut)
 	}
 	// Somebody else deleted this machine. Its link is removed too.
 	if _, errOut, exit := p.Run("delete", inprocess.IDGone); exit != fault.NotFound || !strings.Contains(errOut, "was deleted at") {
-		t.Fatal(exit, errOut)
+		t.Fatalf(`delete: got exit %v, stderr %q; want exit fault.NotFound and stderr containing "was deleted at"`, exit, errOut)
 	}
 	if links, err := p.State().Links().All(); err != nil || len(links) != 0 {
-		t.Error(links, err)
+		t.Errorf("All: got links %v, error %v; want no links and no error", links, err)
 	}
 }
 
 func TestDeleteManyPrintsResultsAndSummary(t *testing.T) {
 	p := inprocess.NewPlane(t)
 	if _, _, exit := p.Run("delete", "--all"); exit != fault.Usage || len(p.Asked) != 0 {
-		t.Fatal(exit, p.Asked)
+		t.Fatalf("delete --all: got exit %v, Asked %v; want exit fault.Usage and empty Asked", exit, p.Asked)
 	}
 	p.Refuse[wire.PathMachines+"/"+clitest.IDNew] = 403
 	out, _, exit := p.Run("delete", "--all", "--yes", "--jsonl")
@@ -51,25 +51,25 @@ func TestDeleteManyPrintsResultsAndSummary(t *testing.T) {
 		if r.OK {
 			ok++
 		} else if failed++; r.Machine != clitest.IDNew || r.Exit != fault.Refused || r.Error.Code != wire.CodeForbidden {
-			t.Errorf("%+v", r)
+			t.Errorf("got %+v, want Machine = %v, Exit = fault.Refused and Error.Code = wire.CodeForbidden", r, clitest.IDNew)
 		}
 	}
 	var sum wire.Summary
 	if err := json.Unmarshal([]byte(lines[len(lines)-1]), &sum); err != nil || sum != (wire.Summary{Schema: wire.SchemaSummary, OK: 2, Failed: 1}) || ok != 2 || failed != 1 {
-		t.Errorf("%+v, %d, %d, %v", sum, ok, failed, err)
+		t.Errorf("summary: got sum %+v, %d, failed %d, error %v; want 2 deleted and 1 failed", sum, ok, failed, err)
 	}
 	if len(p.Machines) != 1 {
-		t.Error(p.Machines)
+		t.Errorf("Machines = %v, want 1 entry", p.Machines)
 	}
 }
 
 func TestDeleteWithUnknownNameDeletesNothing(t *testing.T) {
 	p := inprocess.NewPlane(t)
 	if _, _, exit := p.Run("delete", "web-1", "nope"); exit != fault.NotFound || len(p.Asked) != 0 {
-		t.Error(exit, p.Asked)
+		t.Errorf("delete web-1 nope: got exit %v, Asked %v; want exit fault.NotFound and empty Asked", exit, p.Asked)
 	}
 	// A machine that is named twice is deleted once.
 	if _, errOut, exit := p.Run("delete", "web-1", clitest.IDWeb); exit != 0 || len(p.Asked) != 1 {
-		t.Error(exit, p.Asked, errOut)
+		t.Errorf("delete web-1: got exit %v, Asked %v, stderr %q; want exit 0 and 1 entry in Asked", exit, p.Asked, errOut)
 	}
 }

@@ -33,7 +33,7 @@ func TestLongListIsSortedThroughFile(t *testing.T) {
 		return nil
 	})
 	if files, _ := os.ReadDir(s.dir); err != nil || count != n || s.written == 0 || len(files) > 0 {
-		t.Error(err, count, s.written, files)
+		t.Errorf("each: got error %v, count %v, s.written %v, files %v; want every machine, sorted through a file that is then removed", err, count, s.written, files)
 	}
 }
 
@@ -72,7 +72,7 @@ func TestWatchPrintsChanges(t *testing.T) {
 		c.JSONLines = true
 		err := watchMachines(ctx, c, listLayout{}, fetch)
 		if fault.Of(err).Exit != fault.Interrupted || !strings.Contains(errOut.String(), "no plane; trying again") {
-			t.Error(err, errOut.String())
+			t.Errorf("watchMachines: got error %v, %q; want an interruption after a retry notice", err, errOut.String())
 		}
 		clitest.Golden(t, "watch-jsonl", out.String())
 	})

@@ -11,7 +11,7 @@ import (
 func TestColorsOnlyOnTerminal(t *testing.T) {
 	p := inprocess.NewPlane(t)
 	if out, _, _ := p.Run("ls"); strings.Contains(out, "\x1b") {
-		t.Errorf("%q", out)
+		t.Errorf(`Run("ls"): got stdout %q, want text without "\x1b"`, out)
 	}
 }
 

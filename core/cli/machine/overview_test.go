@@ -15,23 +15,23 @@ func TestGreetingFitsOneScreenAndCutsNoWarning(t *testing.T) {
 	lines := itemLines(items, true)
 	text := strings.Join(lines, "\n")
 	if len(lines) > screenLines || !strings.HasSuffix(text, "6 more  fleet overview") || strings.Count(text, "fleet delete") != strings.Count(text, "its labels") {
-		t.Error(text)
+		t.Errorf("itemLines(items, true): got %q, want one screen with whole items and a count of 6 more", text)
 	}
 	if all := itemLines(items, false); len(all) != 3*len(items) {
-		t.Error(all)
+		t.Errorf("itemLines(items, false): got %v, want three lines for each item", all)
 	}
 }
 
 func TestStepOfAnotherPersonNamesThatPerson(t *testing.T) {
 	lines := describeItem(advice.Item{Problem: "1 behind: box", Steps: []remedy.Step{{Command: "fleet release sync", Who: "dana"}}})
 	if len(lines) != 2 || !strings.HasSuffix(lines[1], "dana: fleet release sync") {
-		t.Error(lines)
+		t.Errorf(`describeItem: got %v, want 2 lines and lines[1] ending in "dana: fleet release sync"`, lines)
 	}
 }
 
 func TestContentOverviewSaysWhyMachinesAcceptNoWork(t *testing.T) {
 	line := contentLines(wire.MachineCounts{All: 4, Accepting: 1, Silent: 2}, advice.Caller{})[0]
 	if !strings.Contains(line, "allows: 2") || !strings.Contains(line, "starting: 1") {
-		t.Error(line)
+		t.Errorf(`got line %q, want text containing "allows: 2" and containing "starting: 1"`, line)
 	}
 }

@@ -28,25 +28,25 @@ func TestWaitAsksAtGrowingIntervals(t *testing.T) {
 		}
 		got, err := planeops.Until(t.Context(), m, stateTests["present"], "present", 0, fetch)
 		if err != nil || got.Presence != wire.Present || asked > 40 {
-			t.Error(got, err, asked)
+			t.Errorf("Until: got %+v, error %v, asked %v; want Presence = wire.Present, asked at most 40 and no error", got, err, asked)
 		}
 		start = time.Now()
 		_, err = planeops.Until(t.Context(), m, stateTests["stopped"], "stopped", 30*time.Second, fetch)
 		if f := fault.Of(err); f == nil || f.Exit != fault.NotYet || time.Since(start) != 30*time.Second {
-			t.Error(err, time.Since(start))
+			t.Errorf("Until: got error %v, %v; want a timeout after 30s", err, time.Since(start))
 		}
 		// Simulate an interrupt: end the context with the cause context.Canceled. await must not report this as a
 		// timeout.
 		ctx, cancel := context.WithTimeoutCause(t.Context(), time.Second, context.Canceled)
 		defer cancel()
 		if _, err = planeops.Until(ctx, m, stateTests["stopped"], "stopped", time.Hour, fetch); fault.Of(err).Exit == fault.NotYet {
-			t.Error(err)
+			t.Errorf("Until: got %v, want exit other than fault.NotYet", err)
 		}
 		gone := func(context.Context) (wire.Machine, error) {
 			return m, fault.New(fault.NotFound, wire.CodeDeleted, "deleted")
 		}
 		if _, err = planeops.Until(t.Context(), m, stateTests["present"], "present", time.Hour, gone); fault.Of(err).Exit != fault.NotFound {
-			t.Error(err)
+			t.Errorf("Until: got %v, want exit fault.NotFound", err)
 		}
 	})
 }
@@ -65,7 +65,7 @@ func TestAbsentMachineIsNotReady(t *testing.T) {
 		not := m
 		change(&not)
 		if stateTests["ready"](not) {
-			t.Errorf("%+v", not)
+			t.Errorf("test for ready: got %+v, want this machine not to pass", not)
 		}
 	}
 }

@@ -15,10 +15,10 @@ func TestOnlyExactlyOwnScriptIsLeftOut(t *testing.T) {
 		return titledCommand("title", agentmaint.ShellOrder(script, "list", "", "signers sync", "7").Argv)
 	}
 	if got := shown(install.SyncSignersOrder); got != "(title) agentd signers sync" {
-		t.Error(got)
+		t.Errorf(`shown(install.SyncSignersOrder): got %q, want "(title) agentd signers sync"`, got)
 	}
 	if got := shown(install.SyncSignersOrder + "; other"); !strings.Contains(got, "other") {
-		t.Error(got)
+		t.Errorf(`shown: got %q, want text containing "other"`, got)
 	}
 }
 

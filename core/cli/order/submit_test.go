@@ -191,12 +191,12 @@ func (w *orderWorld) open(s wire.OrderSubmission) *wire.Order {
 func TestMachineReadsSubmittedOrder(t *testing.T) {
 	w := newOrderWorld(t)
 	if out, errOut, exit := w.run("", "host", "audience", "laptop", w.address()+"\n"); exit != 0 {
-		t.Fatal(exit, out, errOut)
+		t.Fatalf("host audience laptop: got exit %v, stdout %q, stderr %q; want exit 0", exit, out, errOut)
 	}
 	out, errOut, exit := w.run("echo hi\n", "order", "submit", "laptop", "--id", "nightly-1", "--replaces", "nightly", "-w", "site", "--env", "K=a=b", "-i",
 		"--timeout", "90s", "--expires", "1d", "--", "sh", "-s", "\xff")
 	if out != "nightly-1\n" || errOut != "" || exit != 0 || len(w.got) != 1 {
-		t.Fatal(exit, out, errOut)
+		t.Fatalf("order submit laptop --id: got exit %v, stdout %q, stderr %q; want exit 0, the order's ID and one submitted order", exit, out, errOut)
 	}
 	o := w.open(w.got[0])
 	if o.ID != "nightly-1" || o.Machine != w.laptop.ID || o.Audience != w.audience || o.Replaces != "nightly" || o.Workspace != "site" || o.Env["K"] != "a=b" ||
@@ -222,7 +222,7 @@ func TestOpenSSHVerifiesOrder(t *testing.T) {
 	w := newOrderWorld(t)
 	w.know(w.laptop.ID, w.address(), "2")
 	if _, errOut, exit := w.run("", "order", "submit", "laptop", "--", "true"); exit != 0 {
-		t.Fatal(exit, errOut)
+		t.Fatalf("order submit laptop: got exit %v, stderr %q; want exit 0", exit, errOut)
 	}
 	text, signature, err := w.key.Open(w.got[0].Sealed)
 	if err != nil {
@@ -237,7 +237,7 @@ func TestOpenSSHVerifiesOrder(t *testing.T) {
 	cmd := exec.Command("ssh-keygen", "-Y", "verify", "-f", "allowed_signers", "-I", "dana", "-n", "fleet-order@v1", "-s", "order.sig")
 	cmd.Dir, cmd.Stdin = dir, bytes.NewReader(text)
 	if out, err := cmd.CombinedOutput(); err != nil {
-		t.Errorf("%v: %s", err, out)
+		t.Errorf("ssh-keygen failed: %v, output %s", err, out)
 	}
 }
 

@@ -16,10 +16,10 @@ func TestLogoutWithoutPlaneRemovesSession(t *testing.T) {
 	p := inprocess.NewPlane(t)
 	p.Server.Close()
 	if _, errOut, exit := p.Run("logout"); exit != fault.Unreachable || !strings.Contains(errOut, "logged out on this workstation") {
-		t.Error(exit, errOut)
+		t.Errorf(`logout: got exit %v, stderr %q; want exit fault.Unreachable and stderr containing "logged out on this workstation"`, exit, errOut)
 	}
 	if _, _, exit := p.Run("whoami"); exit != fault.NeedPerson {
-		t.Error(exit)
+		t.Errorf("whoami: got exit %v, want fault.NeedPerson", exit)
 	}
 	if _, _, exit := p.Run("logout"); exit != fault.Unreachable {
 		t.Error("the session is still valid at the plane, but the exit code is", exit)
@@ -30,7 +30,7 @@ func TestLogoutFailsUntilPlaneHasEndedSession(t *testing.T) {
 	p := inprocess.NewPlane(t)
 	p.Refuse[wire.PathLogout] = 500
 	if _, errOut, exit := p.Run("logout"); exit == 0 || !strings.Contains(errOut, "not at the plane") {
-		t.Error(exit, errOut)
+		t.Errorf(`logout: got exit %v, stderr %q; want exit other than 0 and stderr containing "not at the plane"`, exit, errOut)
 	}
 	delete(p.Refuse, wire.PathLogout)
 	logsOutOnce(t, p)
@@ -40,7 +40,7 @@ func TestLogoutEndsSessionThatOthersCanRead(t *testing.T) {
 	p := inprocess.NewPlane(t)
 	files, _ := filepath.Glob(filepath.Join(p.Home, ".local/state/fleet/planes/*/session"))
 	if len(files) != 1 || os.Chmod(files[0], 0o644) != nil {
-		t.Fatal(files)
+		t.Fatalf("session files: got %v, want exactly one whose mode can be changed", files)
 	}
 	logsOutOnce(t, p)
 }
@@ -59,7 +59,7 @@ func logsOutOnce(t *testing.T, p *inprocess.Plane) {
 	t.Helper()
 	for range 2 {
 		if _, errOut, exit := p.Run("logout"); exit != 0 || len(p.Asked) != 1 {
-			t.Error(exit, errOut, p.Asked)
+			t.Errorf("logout: got exit %v, stderr %q, Asked %v; want exit 0 and 1 entry in Asked", exit, errOut, p.Asked)
 		}
 	}
 }

@@ -13,7 +13,7 @@ import (
 func TestHintsCanBePasted(t *testing.T) {
 	p := inprocess.NewPlane(t)
 	if _, errOut, _ := p.Run("--plane", "https://[::1]:8443", "whoami"); !strings.Contains(errOut, "fleet login 'https://[::1]:8443'") {
-		t.Error(errOut)
+		t.Errorf(`Run: got stderr %q, want text containing "fleet login 'https://[::1]:8443'"`, errOut)
 	}
 	p.Home = filepath.Join(t.TempDir(), "$x")
 	state := filepath.Join(p.Home, ".local/state/fleet")
@@ -21,6 +21,6 @@ func TestHintsCanBePasted(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, errOut, _ := p.Run("whoami"); !strings.Contains(errOut, "chmod 700 '"+state+"'") {
-		t.Error(errOut)
+		t.Errorf("whoami: got stderr %q, want a chmod hint with the quoted directory", errOut)
 	}
 }

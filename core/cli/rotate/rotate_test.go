@@ -52,14 +52,14 @@ func TestSecondRotateJoinsFirst(t *testing.T) {
 	p := inprocess.NewPlane(t)
 	for range 2 {
 		if out, errOut, exit := p.Run("rotate", "web-w", "--json"); exit != 0 || !strings.Contains(out, `"requested_at": "2026-01-02T03:04:05`) {
-			t.Fatal(out, errOut, exit)
+			t.Fatalf(`rotate web-w --json: got stdout %q, stderr %q, exit %v; want exit 0 and stdout containing '"requested_at": "2026-01-02T03:04:05'`, out, errOut, exit)
 		}
 	}
 	if out, errOut, exit := p.Run("rotate", "--all", "--wait", "--timeout", "20s", "--presence", "present"); exit != 2 {
-		t.Fatal(out, errOut, exit)
+		t.Fatalf("rotate --all --wait --timeout: got stdout %q, stderr %q, exit %v; want exit 2", out, errOut, exit)
 	}
 	if out, _, exit := p.Run("rotate", "--presence", "present", "--wait"); exit != 0 || !strings.Contains(out, "done: generation 4") {
-		t.Fatal(out, exit)
+		t.Fatalf(`rotate --presence present --wait: got stdout %q, exit %v; want exit 0 and stdout containing "done: generation 4"`, out, exit)
 	}
 }
 
@@ -70,10 +70,10 @@ func TestRotateContinuesAfterRefusal(t *testing.T) {
 	p.Refuse[wire.PathMachines+"/"+clitest.IDWeb2+"/requests"] = 403
 	out, errOut, exit := p.Run("rotate", "--all", "--json")
 	if exit != 3 || strings.Count(out, `"status": "requested"`) != 4 || strings.Count(out, `"status": "failed"`) != 1 {
-		t.Fatal(exit, out, errOut)
+		t.Fatalf("rotate --all --json: got exit %v, stdout %q, stderr %q; want exit 3 with 4 requested and 1 failed", exit, out, errOut)
 	}
 	if p.Asked[0] == "" || len(p.Asked) != 2 {
-		t.Fatal(p.Asked)
+		t.Fatalf("got Asked %v, want non-empty p.Asked[0] and 2 entries", p.Asked)
 	}
 }
 

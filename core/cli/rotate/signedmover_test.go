@@ -34,7 +34,7 @@ func TestAbortSignsOnlyWhatFleetUses(t *testing.T) { // R26
 			return wire.MaterialRotation{State: wire.RotationRunning, Step: wire.StepRoll, FromValue: from, Next: 3, Planes: []string{known.URL()}}, nil
 		}, &req)
 		if f := fault.Of(err); f == nil || f.Code != wire.CodeConflict || req.Signature != "" {
-			t.Errorf("%s: %v", material, err)
+			t.Errorf("%s: abort: got %v, want a fault with code wire.CodeConflict and empty req.Signature", material, err)
 		}
 	}
 }

@@ -25,7 +25,7 @@ func TestFleetSignsNoExcessiveVersion(t *testing.T) { // R26
 	p := inprocess.NewPlane(t)
 	p.Rotates = idle(p, 1<<30)
 	if _, errOut, exit := p.Run("rotate", "url", "--to", "https://new.example"); exit != 9 || !strings.Contains(errOut, "version 1073741824") {
-		t.Error(exit, errOut)
+		t.Errorf(`rotate url --to https://new.example: got exit %v, stderr %q; want exit 9 and stderr containing "version 1073741824"`, exit, errOut)
 	}
 }
 
@@ -43,7 +43,7 @@ func TestFleetSignsOnlyKnownURLs(t *testing.T) { // R26
 	signs := func(args ...string) {
 		t.Helper()
 		if _, errOut, _ := p.Run(args...); !strings.Contains(errOut, "was not signed") {
-			t.Error(args, errOut)
+			t.Errorf(`Run: got args %v, stderr %q; want stderr containing "was not signed"`, args, errOut)
 		}
 	}
 	signs(append(to, "--also", "https://OTHER.example/")...)
@@ -70,11 +70,11 @@ func TestFleetUsesOnlyNamedURL(t *testing.T) { // R26
 	}
 	_, errOut, exit := p.Run("rotate", "url", "--resume", "--timeout", "10ms")
 	if exit != 8 || asked.Load() != 0 || !strings.Contains(errOut, "fleet rotate url --to "+other.URL) {
-		t.Error(exit, asked.Load(), errOut)
+		t.Errorf("rotate url --resume --timeout: got exit %v, %v, stderr %q; want exit 8, no request to the other URL and a hint with --to", exit, asked.Load(), errOut)
 	}
 	_, errOut, exit = p.Run("rotate", "url", "--resume", "--leave", "web-1")
 	if url := p.State().URL(); exit != 0 || url != p.URL || !strings.Contains(errOut, "fleet login "+other.URL) {
-		t.Error(exit, url, errOut)
+		t.Errorf("rotate url --resume --leave: got exit %v, url %v, stderr %q; want exit 0, an unchanged URL and a hint to log in", exit, url, errOut)
 	}
 	if err := p.State().KeepURLs(t.Context(), other.URL); err != nil {
 		t.Fatal(err)
@@ -82,6 +82,6 @@ func TestFleetUsesOnlyNamedURL(t *testing.T) { // R26
 	r.State, r.Step = wire.RotationRunning, wire.StepRoll
 	_, errOut, exit = p.Run("rotate", "url", "--resume", "--leave", "web-1")
 	if url := p.State().URL(); exit != 0 || url != other.URL {
-		t.Error(exit, url, errOut)
+		t.Errorf("rotate url --resume --leave: got exit %v, url %v, stderr %q; want exit 0 and url %v", exit, url, errOut, other.URL)
 	}
 }

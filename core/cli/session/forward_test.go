@@ -20,7 +20,7 @@ func TestParseForward(t *testing.T) {
 		"[::1]:1:/run/a b:c.sok": {"::1", 1, "/run/a b:c.sok"},
 	} {
 		if got, err := parseForward(word); err != nil || got != want {
-			t.Errorf("%s: %+v, %v", word, got, err)
+			t.Errorf("%s: parseForward(word): got %+v, error %v; want %v and no error", word, got, err, want)
 		}
 	}
 	for _, word := range []string{"", ":", "0", "x", "70000", "-1", "+80", "/run/x.sock", "~/x", "1:0", "1:x", "1:2:3", "1:example.org:80", "0.0.0.0:1:2", "*:1:2",
@@ -28,7 +28,7 @@ func TestParseForward(t *testing.T) {
 		if got, err := parseForward(word); err == nil {
 			t.Errorf("%q was taken as %+v", word, got)
 		} else if fault.Of(err).Exit != fault.Usage {
-			t.Errorf("%q: %v", word, err)
+			t.Errorf("%q: parseForward(word): got %v, want exit fault.Usage", word, err)
 		}
 	}
 }

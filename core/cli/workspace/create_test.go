@@ -28,17 +28,17 @@ func TestRepositoriesGetDirectories(t *testing.T) {
 	} {
 		got, err := workspaceRepos(c.words, c.branch)
 		if err != nil || !cmp.Equal(got, c.want) {
-			t.Errorf("%q: %+v, %v", c.words, got, err)
+			t.Errorf("%q: workspaceRepos(c.words, c.branch): got %+v, error %v; want the repositories of this case", c.words, got, err)
 		}
 	}
 	for _, words := range [][]string{{"u/a", "u/b", "v/b"}, {"#x"}, {""}} {
 		if got, err := workspaceRepos(words, ""); err == nil {
-			t.Errorf("%q: %+v", words, got)
+			t.Errorf(`%q: workspaceRepos(words, ""): got %+v, want an error`, words, got)
 		}
 	}
 	_, err := workspaceRepos([]string{"https://s3cret@git.example/a.git#main"}, "")
 	if f := fault.Of(err); f == nil || f.Exit != fault.Usage || strings.Contains(f.Msg, "s3cret") || !strings.Contains(f.Hint, "--env-file") {
-		t.Errorf("%+v", f)
+		t.Errorf(`workspaceRepos: got %+v, want a fault with exit fault.Usage, message without "s3cret" and hint containing "--env-file"`, f)
 	}
 	if _, err := workspaceRepos(nil, "x"); err == nil {
 		t.Error("a branch of nothing")

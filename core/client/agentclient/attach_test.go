@@ -98,7 +98,7 @@ func TestRunRepeatsRequestWithSameIDAfterLostAnswer(t *testing.T) { // R34
 	_, c := newAgent(t, func(n int, nc net.Conn, r *http.Request) {
 		var req wire.SessionRequest
 		if err := json.NewDecoder(r.Body).Decode(&req); err != nil || r.Method != "POST" || id != "" && id != req.ID {
-			t.Errorf("%s %+v %v", r.Method, req, err)
+			t.Errorf("request: got Method %s, req %+v, error %v; want a POST with the same ID as before", r.Method, req, err)
 		}
 		if id = req.ID; n <= 3 { // one of these requests starts the session, but its answer is lost
 			return
@@ -110,7 +110,7 @@ func TestRunRepeatsRequestWithSameIDAfterLostAnswer(t *testing.T) { // R34
 	})
 	got, exit, err := c.Run(t.Context(), wire.SessionRequest{Argv: []string{"true"}}, Attachment{})
 	if err != nil || got != id || exit == nil || exit.Code != 7 {
-		t.Errorf("%q, %+v, %v", got, exit, err)
+		t.Errorf("Run: got %q, exit %+v, error %v; want the same ID and exit code 7", got, exit, err)
 	}
 }
 
@@ -124,7 +124,7 @@ func TestRunReturnsNoIDAfterRefusal(t *testing.T) {
 	})
 	id, exit, err := c.Run(t.Context(), wire.SessionRequest{Argv: []string{"true"}}, Attachment{})
 	if f := fault.Of(err); id != "" || exit != nil || f == nil || f.Code != wire.CodeDraining {
-		t.Errorf("%q, %+v, %v", id, exit, err)
+		t.Errorf("Run: got %q, exit %+v, error %v; want no ID, no exit and a refusal as draining", id, exit, err)
 	}
 }
 
@@ -137,7 +137,7 @@ func TestInterruptEndsPreparationOfWorkspace(t *testing.T) {
 	})
 	id, _, err := c.Run(t.Context(), wire.SessionRequest{Argv: []string{"true"}, Workspace: "task"}, Attachment{Signals: signals})
 	if id == "" || !errors.Is(err, ErrUnknown) {
-		t.Errorf("%q, %v", id, err)
+		t.Errorf("Run: got %q, error %v; want non-empty id and ErrUnknown", id, err)
 	}
 }
 
@@ -163,7 +163,7 @@ func TestClientWithInputGetsExitCodeOfEndedSession(t *testing.T) { // R34
 	go typed.Write([]byte("input"))
 	exit, _, err := c.Attach(t.Context(), "s_1", 0, Attachment{Stdin: in, Stdout: &out})
 	if err != nil || exit.Code != 3 || out.String() != "one two" {
-		t.Errorf("%+v, %q, %v", exit, &out, err)
+		t.Errorf(`Attach: got exit %+v, output %q, error %v; want exit code 3, output "one two" and no error`, exit, &out, err)
 	}
 }
 
@@ -177,7 +177,7 @@ func TestRunFailsIfInputOfFormerProcessWasLost(t *testing.T) { // R34
 	})
 	_, _, err := c.Run(t.Context(), wire.SessionRequest{}, Attachment{Stdin: new(bytes.Buffer), Input: 5})
 	if f := fault.Of(err); f == nil || f.Code != CodeInputLost {
-		t.Error(err)
+		t.Errorf("Run: got %v, want a fault with code %v", err, CodeInputLost)
 	}
 }
 
@@ -225,7 +225,7 @@ func TestRunReturnsIDIfSessionMayExist(t *testing.T) {
 		_, c := newAgent(t, func(int, net.Conn, *http.Request) {})
 		id, _, err := c.Run(t.Context(), wire.SessionRequest{Argv: []string{"true"}}, Attachment{Machine: "box", Patience: 200 * time.Millisecond})
 		if f := fault.Of(err); !wire.IsSessionID(id) || f == nil || f.Code != "connection_lost" || !strings.HasSuffix(f.Hint, "fleet sessions box") {
-			t.Errorf("%q, %v", id, err)
+			t.Errorf("Run: got %q, error %v; want a session ID and connection_lost with a hint to list sessions", id, err)
 		}
 	})
 }
@@ -238,10 +238,10 @@ func TestAttachBeyondOutputFails(t *testing.T) {
 	})
 	_, _, err := c.Attach(t.Context(), "s_1", 1_000_000, Attachment{})
 	if f := fault.Of(err); f == nil || f.Code != "output_missing" || f.Hint == "" {
-		t.Errorf("%v", err)
+		t.Errorf(`Attach: got %v, want a fault with code "output_missing" and non-empty hint`, err)
 	}
 	if errors.Is(err, frame.ErrMalformed) {
-		t.Errorf("%v", err)
+		t.Errorf("Attach: got %v, want an error other than frame.ErrMalformed", err)
 	}
 }
 
@@ -360,6 +360,6 @@ func (g *gathering) written() string {
 func TestFailedWriteIsReportedWithoutPath(t *testing.T) {
 	err := unwritten(&fs.PathError{Op: "write", Path: "/dev/stdout", Err: syscall.ENOSPC})
 	if !errors.Is(err, ErrOutput) || !errors.Is(err, syscall.ENOSPC) || err.Error() != "cannot write output: no space left on device" {
-		t.Error(err)
+		t.Errorf(`unwritten: got %v, want ErrOutput, syscall.ENOSPC and error "cannot write output: no space left on device"`, err)
 	}
 }

@@ -59,7 +59,7 @@ func TestLongAnswersAreRefused(t *testing.T) {
 		io.WriteString(nc, "HTTP/1.1 200 OK\r\nConnection: close\r\n\r\n"+`{"sessions":[{}`+strings.Repeat(",{}", maxAnswer/3)+"]}")
 	})
 	if _, err := c.Sessions(t.Context()); fault.Of(err) == nil || fault.Of(err).Code != wire.CodeTooLarge {
-		t.Error(err)
+		t.Errorf("Sessions: got %v, want a refusal as too large", err)
 	}
 }
 
@@ -73,7 +73,7 @@ func TestLogThatNeverEndsIsRefused(t *testing.T) {
 		}
 	})
 	if err := c.Logs(t.Context(), 10, io.Discard); fault.Of(err) == nil || fault.Of(err).Code != wire.CodeTooLarge {
-		t.Error(err)
+		t.Errorf("Logs(10, io.Discard): got %v, want a refusal as too large", err)
 	}
 }
 
@@ -83,7 +83,7 @@ func TestReadWritesNoMoreThanAskedFor(t *testing.T) {
 	})
 	var out strings.Builder
 	if _, err := c.Read(t.Context(), "file", 0, 10, &out); fault.Of(err) == nil || fault.Of(err).Code != wire.CodeTooLarge {
-		t.Error(err)
+		t.Errorf(`Read("file", 0, 10, &out): got %v, want a refusal as too large`, err)
 	}
 	if out.Len() > 10 {
 		t.Errorf("got %d bytes instead of 10", out.Len())

@@ -13,6 +13,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/google/go-cmp/cmp"
+
 	"fleet.example/fleet/core/protocol/wire"
 )
 
@@ -84,7 +86,7 @@ func TestWatchSessionsReconnects(t *testing.T) {
 			t.Errorf("%v after %v, and %d lists", err, took, lists)
 		}
 		if want := []string{"connection", "reconnected", "connection"}; !slices.Equal(said, want) {
-			t.Errorf("%q", said)
+			t.Errorf("said mismatch (-want +got):\n%s", cmp.Diff(want, said))
 		}
 	})
 }

@@ -38,7 +38,7 @@ func TestSignalIsRepeatedUntilConfirmed(t *testing.T) { // R34
 		})
 		_, _, err := c.Attach(t.Context(), "s_1", 0, Attachment{Signals: signals})
 		if err != nil || !slices.Equal(got, []string{"TERM", "TERM", "INT"}) {
-			t.Errorf("%q, %v", got, err)
+			t.Errorf(`Attach: got %q, error %v; want ["TERM" "TERM" "INT"] and no error`, got, err)
 		}
 	})
 }
@@ -75,6 +75,6 @@ func TestOnlyTheStreamOnATerminalLosesQueries(t *testing.T) {
 	var out, errOut bytes.Buffer
 	_, _, err := c.Attach(t.Context(), "s_1", 0, Attachment{Stdout: &out, Stderr: &errOut, StderrTerminal: true})
 	if err != nil || out.String() != string(query) || errOut.String() != "x" {
-		t.Errorf("%q, %q, %v", &out, &errOut, err)
+		t.Errorf(`Attach: got output %q, %q, error %v; want the query on stdout and only "x" on stderr`, &out, &errOut, err)
 	}
 }

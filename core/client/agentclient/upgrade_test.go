@@ -36,7 +36,7 @@ func TestRequestsToHangingAgentEnd(t *testing.T) {
 		defer c.Close()
 		_, err := c.Exec(t.Context(), wire.SessionRequest{Argv: []string{"true"}})
 		if f := fault.Of(err); f == nil || f.Code != "agent_unreachable" {
-			t.Errorf("%v", err)
+			t.Errorf(`Exec: got %v, want a fault with code "agent_unreachable"`, err)
 		}
 		for what, do := range map[string]func() error{
 			"rm":    func() error { return c.Remove(t.Context(), "file", "", false) },

@@ -51,7 +51,7 @@ func TestRefusedChangeIsSignedAndRepeated(t *testing.T) {
 			func() error { _, err := c.DeleteToken(t.Context(), "ci"); return err },
 		} {
 			if err := change(); err != nil {
-				t.Errorf("%s: %v", code, err)
+				t.Errorf("%s: change failed: %v", code, err)
 			}
 		}
 		if signed != 3 {

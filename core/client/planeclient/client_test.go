@@ -100,7 +100,7 @@ func TestResponseOfAnotherServerIsReported(t *testing.T) {
 	} {
 		_, err := client(t, h).Whoami(t.Context())
 		if f := fault.Of(err); f == nil || f.Exit != fault.Unreachable || f.Code != "not_a_plane" || f.Hint == "" {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf(`%s: Whoami: got %v, want a fault with exit fault.Unreachable, code "not_a_plane" and non-empty hint`, name, err)
 		}
 	}
 }
@@ -136,14 +136,14 @@ func TestRefusalsHaveExitCodes(t *testing.T) {
 		status, detail = tt.status, wire.ErrorDetail{Code: tt.code, Message: "because"}
 		_, err := c.Machine(t.Context(), "m_x")
 		if f := fault.Of(err); f == nil || f.Exit != tt.exit || !strings.Contains(f.Msg, tt.words) {
-			t.Errorf("%d: %v", tt.status, err)
+			t.Errorf(`%d: Machine("m_x"): got %v, want a fault with exit %v and message containing %q`, tt.status, err, tt.exit, tt.words)
 		}
 		if tt.status >= 500 && tt.status != 500 && !strings.Contains(fault.Of(err).Hint, "7 seconds") {
 			t.Errorf("%d: hint %q", tt.status, fault.Of(err).Hint)
 		}
 		var gone *DeletedError
 		if errors.As(err, &gone) != (tt.status == 410) {
-			t.Errorf("%d: %v", tt.status, err)
+			t.Errorf("%d: refusal: got %v, want a deleted machine only for status 410", tt.status, err)
 		}
 	}
 }
@@ -175,7 +175,7 @@ func TestLongAndIncompleteResponsesFail(t *testing.T) {
 	})
 	_, err := c.Whoami(t.Context())
 	if f := fault.Of(err); f == nil || f.Code != wire.CodeTooLarge {
-		t.Fatal(err)
+		t.Fatalf("Whoami: got %v, want a fault with code wire.CodeTooLarge", err)
 	}
 	c = client(t, func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Content-Type", "application/json")
@@ -185,7 +185,7 @@ func TestLongAndIncompleteResponsesFail(t *testing.T) {
 	})
 	_, err = c.Machines(t.Context(), wire.MachineFilter{})
 	if f := fault.Of(err); f == nil || f.Exit != fault.Unreachable || !strings.Contains(f.Msg, "cut off") {
-		t.Fatal(err)
+		t.Fatalf(`Machines: got %v, want a fault with exit fault.Unreachable and message containing "cut off"`, err)
 	}
 }
 
@@ -200,7 +200,7 @@ func TestUnreachablePlaneNamesCause(t *testing.T) {
 	}
 	_, err = c.Version(t.Context())
 	if f := fault.Of(err); f == nil || f.Exit != fault.Unreachable || !strings.Contains(f.Msg, "connection refused") {
-		t.Fatal(err)
+		t.Fatalf(`Version: got %v, want a fault with exit fault.Unreachable and message containing "connection refused"`, err)
 	}
 	url, _ := fakePlane(t, nil)
 	if c, err = New(Options{URL: url}); err != nil {
@@ -208,7 +208,7 @@ func TestUnreachablePlaneNamesCause(t *testing.T) {
 	}
 	_, err = c.Version(t.Context())
 	if f := fault.Of(err); f == nil || f.Code != "plane_untrusted" || f.Exit != fault.Unreachable {
-		t.Fatal(err)
+		t.Fatalf(`Version: got %v, want a fault with code "plane_untrusted" and exit fault.Unreachable`, err)
 	}
 }
 
@@ -227,10 +227,10 @@ func TestSilentServerTimesOut(t *testing.T) {
 	}
 	_, err = c.Version(ctx)
 	if f := fault.Of(err); f == nil || f.Exit != fault.Unreachable {
-		t.Fatal(err)
+		t.Fatalf("Version: got %v, want a fault with exit fault.Unreachable", err)
 	}
 	if _, err = VerifyPin(ctx, "https://"+l.Addr().String(), "sha256:"+strings.Repeat("0", 64)); fault.Of(err).Exit != fault.Unreachable {
-		t.Fatal(err)
+		t.Fatalf("VerifyPin: got %v, want exit fault.Unreachable", err)
 	}
 }
 
@@ -241,7 +241,7 @@ func TestVerifyPinAcceptsOnlyPinnedRoot(t *testing.T) {
 	})
 	roots, err := VerifyPin(t.Context(), url, ca.Pin(authority.Root))
 	if err != nil || roots != pemOf(authority.Root) {
-		t.Fatal(roots, err)
+		t.Fatalf("VerifyPin: got roots %v, error %v; want the pinned root", roots, err)
 	}
 	c, err := New(Options{URL: url, RootsPEM: roots})
 	if err != nil {
@@ -249,16 +249,16 @@ func TestVerifyPinAcceptsOnlyPinnedRoot(t *testing.T) {
 	}
 	defer c.Close()
 	if v, err := c.Version(t.Context()); err != nil || v.Version != "1" {
-		t.Fatal(v, err)
+		t.Fatalf(`Version: got %+v, error %v; want Version = "1" and no error`, v, err)
 	}
 	other := sha256.Sum256([]byte("another"))
 	_, err = VerifyPin(t.Context(), url, fmt.Sprintf("sha256:%x", other))
 	if f := fault.Of(err); f == nil || f.Code != "plane_pin_mismatch" || f.Exit != fault.Refused || !strings.Contains(f.Msg, ca.Pin(authority.Root)) {
-		t.Fatal(err)
+		t.Fatalf("VerifyPin: got %v, want plane_pin_mismatch naming the actual pin", err)
 	}
 	for _, bad := range []string{"", "sha256:", "sha256:zz", "md5:00", strings.Repeat("0", 64)} {
 		if _, err = VerifyPin(t.Context(), url, bad); fault.Of(err).Exit != fault.Usage {
-			t.Errorf("%q: %v", bad, err)
+			t.Errorf("%q: VerifyPin: got %v, want exit fault.Usage", bad, err)
 		}
 	}
 	// The server presents the pinned root, but its own certificate is from another authority.

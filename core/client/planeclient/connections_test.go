@@ -42,7 +42,7 @@ func TestCommandsShareConnectionsButNotTokens(t *testing.T) {
 		}
 	}
 	if from[0] != from[1] || from[2] == from[1] || !slices.Equal(tokens, []string{"Bearer one", "Bearer two", "Bearer three"}) {
-		t.Errorf("%q %q", from, tokens)
+		t.Errorf("requests: got from %q, tokens %q; want the first two on one connection, each with its own token", from, tokens)
 	}
 	if ask(SystemRoots, "four") == nil {
 		t.Error("a connection was used that other root certificates have verified")

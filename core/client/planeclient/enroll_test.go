@@ -42,6 +42,6 @@ func TestPlaneSendsPeopleOnlyToItself(t *testing.T) {
 	}
 	code = "ABCD-EFGH; reboot" // dangerous, because people paste `fleet approve CODE` into a shell
 	if a, err := c.Enroll(t.Context(), wire.EnrollRequest{}); err == nil || !strings.Contains(err.Error(), "is not a plane") {
-		t.Errorf("%+v, %v", a, err)
+		t.Errorf(`Enroll: got %+v, error %v; want an error containing "is not a plane"`, a, err)
 	}
 }

@@ -15,7 +15,7 @@ func TestPagesMustMakeProgress(t *testing.T) {
 	for _, next := range []string{"web/" + oneID, "nonsense"} {
 		c := &Client{url: "https://plane", http: &http.Client{Transport: answering(fmt.Sprintf(`{"schema":%q,"paged":true,"machines":[],"next":%q}`, wire.SchemaMachines, next))}}
 		if _, err := c.Machines(t.Context(), wire.MachineFilter{}); err == nil || fault.Of(err).Code != "not_a_plane" {
-			t.Errorf("%s: %v", next, err)
+			t.Errorf(`%s: Machines: got %v, want an error with code "not_a_plane"`, next, err)
 		}
 	}
 }
@@ -25,7 +25,7 @@ func TestResolveRefusesAnotherMachine(t *testing.T) {
 		doc := fmt.Sprintf(`{"schema":%q,"found":[{"word":%q,"machine":{"id":%q,"name":"web"}}]}`, wire.SchemaResolved, word, oneID)
 		c := &Client{url: "https://plane", http: &http.Client{Transport: answering(doc)}}
 		if _, err := c.Resolve(t.Context(), []string{word}); (err == nil) != ok {
-			t.Errorf("%s: %v", word, err)
+			t.Errorf("%s: Resolve: got %v, want an error only for another machine", word, err)
 		}
 	}
 }
@@ -53,11 +53,11 @@ func TestDeleterReportsEachMachine(t *testing.T) {
 		group.Go(func() {
 			id := wire.NewMachineID()
 			if a, err := d.Delete(t.Context(), id); err != nil || a.Machine != id {
-				t.Error(a, err)
+				t.Errorf("Delete: got %+v, error %v; want Machine = %v and no error", a, err, id)
 			}
 		})
 	}
 	if _, err := d.Delete(t.Context(), otherID); err == nil || fault.Of(err).Exit != fault.Refused {
-		t.Error(err)
+		t.Errorf("Delete: got %v, want an error with exit fault.Refused", err)
 	}
 }

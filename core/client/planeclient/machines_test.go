@@ -32,7 +32,7 @@ func TestResponseAboutAnotherMachineIsRefused(t *testing.T) {
 			"list": func(ctx context.Context) error { _, err := c.Machines(ctx, wire.MachineFilter{}); return err },
 		} {
 			if err := do(t.Context()); fault.Of(err) == nil || fault.Of(err).Code != "not_a_plane" {
-				t.Errorf("%s: %q: %v", name, id, err)
+				t.Errorf("%s: response about another machine: got %q, error %v; want not_a_plane", name, id, err)
 			}
 		}
 	}
@@ -48,9 +48,9 @@ func TestDeletionOfAnotherMachineIsRefused(t *testing.T) {
 	})
 	var gone *DeletedError
 	if _, err := c.Machine(t.Context(), oneID); errors.As(err, &gone) || fault.Of(err).Code != "not_a_plane" {
-		t.Error(err)
+		t.Errorf("Machine: got %v, want not_a_plane rather than a deletion", err)
 	}
 	if _, err := c.Machine(t.Context(), otherID); !errors.As(err, &gone) {
-		t.Error(err)
+		t.Errorf("Machine: got %v, want a deletion", err)
 	}
 }

@@ -36,7 +36,7 @@ func TestAnswerAboutAnotherOrderIsRefused(t *testing.T) {
 	})
 	for _, answer = range []string{orderJSON(otherID, "nightly"), orderJSON(oneID, "weekly"), orderJSON(oneID, "x; reboot"), `{}`} {
 		if _, err := c.Order(t.Context(), oneID, "nightly"); err == nil || fault.Of(err).Code != "not_a_plane" {
-			t.Errorf("%s: %v", answer, err)
+			t.Errorf(`%s: Order(oneID, "nightly"): got %v, want an error with code "not_a_plane"`, answer, err)
 		}
 	}
 }
@@ -52,7 +52,7 @@ func TestPlaneWithoutOrdersIsNamed(t *testing.T) {
 	_, submit := c.SubmitOrder(t.Context(), &wire.OrderSubmission{Machine: oneID, ID: "nightly"})
 	for _, err := range []error{show, list, submit} {
 		if fault.Of(err) == nil || fault.Of(err).Code != "no_orders" {
-			t.Error(err)
+			t.Errorf("plane without orders: got %v, want no_orders", err)
 		}
 	}
 }
@@ -66,7 +66,7 @@ func TestOrdersOfAllPagesAreListed(t *testing.T) {
 	})
 	all, err := c.Orders(t.Context(), wire.OrderFilter{})
 	if err != nil || len(all.answer) != 3 || all.answer[2].ID != "after-3" {
-		t.Errorf("%+v, %v", all, err)
+		t.Errorf(`Orders: got all %+v, error %v; want 3 entries in all.answer, all.answer[2].ID = "after-3" and no error`, all, err)
 	}
 	for _, next["3"] = range []string{"7", "3", "8", "x"} {
 		if _, err := c.Orders(t.Context(), wire.OrderFilter{}); err == nil {
@@ -87,7 +87,7 @@ func TestPlaneCannotSayWhoHasSignedWhat(t *testing.T) { // R52
 	})
 	listed, err := c.Orders(t.Context(), wire.OrderFilter{})
 	if err != nil || len(listed.answer) != 1 {
-		t.Fatal(listed, err)
+		t.Fatalf("Orders: got listed %v, error %v; want 1 entry in listed.answer and no error", listed, err)
 	}
 	single, err := c.Order(t.Context(), oneID, "nightly")
 	if err != nil {

@@ -28,7 +28,7 @@ func TestOnlyListsMayBeCompressed(t *testing.T) {
 	})
 	_, err := c.Whoami(t.Context())
 	if f := fault.Of(err); f == nil || f.Exit != fault.Unreachable || !strings.Contains(f.Msg, "compressed") {
-		t.Error(err)
+		t.Errorf(`Whoami: got %v, want a fault with exit fault.Unreachable and message containing "compressed"`, err)
 	}
 }
 
@@ -98,7 +98,7 @@ func TestLongRowsAreRefused(t *testing.T) {
 
 func TestListThatNeedsTooMuchMemoryIsRefused(t *testing.T) {
 	if f := fault.Of(checkMemory(maxKept+1, "use --since")); f == nil || f.Code != wire.CodeTooLarge || f.Hint != "use --since" {
-		t.Error(f)
+		t.Errorf(`checkMemory(maxKept + 1, "use --since"): got %+v, want a fault with code wire.CodeTooLarge and hint "use --since"`, f)
 	}
 	if err := checkMemory(maxKept, ""); err != nil {
 		t.Error(err)

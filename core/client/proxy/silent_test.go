@@ -36,6 +36,6 @@ func TestSilentProxyIsGivenUp(t *testing.T) {
 func TestFailedConnectionNamesIgnoredProxy(t *testing.T) {
 	err := requestWith(`http://CORP\dana:x@proxy.example`, func(context.Context, string, string) (net.Conn, error) { return nil, syscall.ECONNREFUSED })
 	if !errors.Is(err, errURL) || !errors.Is(err, syscall.ECONNREFUSED) {
-		t.Error(err)
+		t.Errorf("requestWith: got %v, want errURL and syscall.ECONNREFUSED", err)
 	}
 }

@@ -65,7 +65,7 @@ func output(b *testing.B, dir, program string, args ...string) []byte {
 	cmd.Dir = dir
 	out, err := cmd.Output()
 	if err != nil {
-		b.Fatal(program, err)
+		b.Fatalf("the command failed: program %v, %v", program, err)
 	}
 	return out
 }

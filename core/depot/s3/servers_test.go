@@ -81,7 +81,7 @@ func (s *server) await(step func() error) {
 	deadline := time.Now().Add(2 * time.Minute)
 	for err := step(); err != nil; err = step() {
 		if time.Now().After(deadline) {
-			s.t.Fatal(err)
+			s.t.Fatalf("waiting: got %v, want success before the deadline", err)
 		}
 		<-time.After(100 * time.Millisecond)
 	}

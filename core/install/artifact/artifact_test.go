@@ -42,7 +42,7 @@ func TestBuildsAreReproducible(t *testing.T) {
 	id1, err1 := sample(a).Write(k)
 	id2, err2 := sample(b).Write(k)
 	if err := errors.Join(err1, err2); err != nil || id1 != id2 {
-		t.Fatal(id1, id2, err)
+		t.Fatalf("Write: got id1 %v, error %v; want id1 %v and no error", id1, err, id2)
 	}
 	for _, end := range []string{".json", ".tar.gz", ".json.sig"} {
 		x, err1 := os.ReadFile(filepath.Join(a, "fleet-agent-linux-amd64"+end))
@@ -70,10 +70,10 @@ func TestTarAndSha256sumAcceptArchive(t *testing.T) { // R3
 	cmd := exec.Command("sh", "-c", `gzip -dc < "$1" | tar -xf - -C "$2" && cd "$2" && sha256sum -c`, "sh", filepath.Join(dir, "fleet-agent-linux-amd64.tar.gz"), un)
 	cmd.Stdin = strings.NewReader(man.Sums())
 	if out, err := cmd.CombinedOutput(); err != nil {
-		t.Fatalf("%v: %s", err, out)
+		t.Fatalf("sh failed: %v, output %s", err, out)
 	}
 	if to, err := os.Readlink(filepath.Join(un, "fleet-probe-host")); err != nil || to != Plugins {
-		t.Error(to, err)
+		t.Errorf("os.Readlink: got %v, error %v; want to %v and no error", to, err, Plugins)
 	}
 }
 
@@ -95,7 +95,7 @@ func TestSSHKeygenAcceptsSignature(t *testing.T) {
 	cmd := exec.Command("ssh-keygen", "-Y", "verify", "-f", allowed, "-I", "me", "-n", "fleet-artifact@v1", "-s", m+".sig")
 	cmd.Stdin = in
 	if out, err := cmd.CombinedOutput(); err != nil {
-		t.Fatalf("%v: %s", err, out)
+		t.Fatalf("ssh-keygen failed: %v, output %s", err, out)
 	}
 }
 
@@ -103,7 +103,7 @@ func TestFindRefusesUnsignedAndAlteredArtifacts(t *testing.T) { // R3
 	k := key(t)
 	trusted := Signers{}.Add(k.PublicKey()).Add(k.PublicKey())
 	if len(trusted) != 1 {
-		t.Fatal(trusted)
+		t.Fatalf("Add: got %v, want 1 entry", trusted)
 	}
 	for name, spoil := range map[string]func(base string) error{
 		"":                       func(string) error { return nil },
@@ -124,17 +124,17 @@ func TestFindRefusesUnsignedAndAlteredArtifacts(t *testing.T) { // R3
 		a, err := Find([]string{"/nonexistent", dir}, "linux", "amd64", trusted)
 		if name == "" {
 			if err != nil || a.SignedBy != ssh.FingerprintSHA256(k.PublicKey()) {
-				t.Error(err)
+				t.Errorf("signed artifact: got %v, want it accepted with its signer's fingerprint", err)
 			}
 		} else if err == nil || !strings.Contains(err.Error(), name) {
 			t.Errorf("%s: err = %v", name, err)
 		}
 	}
 	if _, err := Find([]string{"/nonexistent"}, "linux", "amd64", trusted); fault.Of(err).Code != "no_artifact" {
-		t.Error(err)
+		t.Errorf(`Find: got %v, want code "no_artifact"`, err)
 	}
 	if _, err := Find(nil, "plan9", "amd64", trusted); fault.Of(err).Exit != fault.Refused || !strings.Contains(err.Error(), "unsupported platform plan9/amd64") {
-		t.Error(err)
+		t.Errorf(`Find: got %v, want exit fault.Refused and an error containing "unsupported platform plan9/amd64"`, err)
 	}
 }
 
@@ -145,7 +145,7 @@ func TestSignatureForAnotherPurposeIsRefused(t *testing.T) { // R37
 		t.Fatal(err)
 	}
 	if _, err := (Signers{k.PublicKey()}).Verify([]byte("m"), sig); !errors.Is(err, ErrSignature) {
-		t.Fatal(err)
+		t.Fatalf("Verify: got %v, want ErrSignature", err)
 	}
 }
 
@@ -162,7 +162,7 @@ func TestMachONeedsSignatureAndUUID(t *testing.T) {
 	b := sample(t.TempDir())
 	b.OS, b.Arch = "darwin", "arm64"
 	if _, err := b.Write(key(t)); err == nil || !strings.Contains(err.Error(), "Mach-O") {
-		t.Fatal(err)
+		t.Fatalf(`Write: got %v, want an error containing "Mach-O"`, err)
 	}
 	src := filepath.Join(t.TempDir(), "main.go")
 	if err := os.WriteFile(src, []byte("package main\nfunc main() {}\n"), 0o600); err != nil {
@@ -173,7 +173,7 @@ func TestMachONeedsSignatureAndUUID(t *testing.T) {
 		cmd := exec.Command("go", "build", "-trimpath", "-ldflags", flags, "-o", bin, src)
 		cmd.Env = append(os.Environ(), "GOOS=darwin", "GOARCH=arm64", "CGO_ENABLED=0")
 		if out, err := cmd.CombinedOutput(); err != nil {
-			t.Fatalf("%v: %s", err, out)
+			t.Fatalf("go failed: %v, output %s", err, out)
 		}
 		prog, err := os.ReadFile(bin)
 		if err != nil {
@@ -203,7 +203,7 @@ func TestMachONeedsSignatureAndUUID(t *testing.T) {
 		}
 	}
 	if err := checkMachO("bin", "arm64", unsigned); fault.Of(err) == nil || fault.Of(err).Code != "unsigned_binary" {
-		t.Error(err)
+		t.Errorf(`checkMachO("bin", "arm64", unsigned): got %v, want unsigned_binary`, err)
 	}
 }
 

@@ -44,7 +44,7 @@ func flipped(content []byte) []byte {
 func TestOpenBundleAcceptsOnlySignedArtifact(t *testing.T) { // R3
 	b, content := sampleBundle(t)
 	if a, err := readBundle("f", bytes.NewReader(content), b.ArtifactSigners); err != nil || a.ID != b.Artifact.ID {
-		t.Fatal(a, err)
+		t.Fatalf("readBundle: got %+v, error %v; want ID = %v and no error", a, err, b.Artifact.ID)
 	}
 	if _, err := readBundle("f", bytes.NewReader(content), Signers{key(t).PublicKey()}); !errors.Is(err, ErrUntrusted) {
 		t.Errorf("the keys in the bundle must not count, got %v", err)

@@ -36,7 +36,7 @@ func TestCheckKept(t *testing.T) { // R4
 	} {
 		err := with(c.from).CheckKept(with(c.to), c.manager, c.allowed)
 		if (fault.CodeOf(err) == CodePluginKept) != c.refused {
-			t.Errorf("%+v: %v", c, err)
+			t.Errorf("%+v: CheckKept: got %v, want a refusal only for a kept plugin", c, err)
 		}
 	}
 }

@@ -40,7 +40,7 @@ func TestServerArtifact(t *testing.T) {
 	}
 	for arch, hint := range map[string]string{"amd64": "make server-linux-amd64", "s390x": "the fleet-plane package"} {
 		if _, err := FindServer(dirs, "linux", arch, trusted); err == nil || !strings.Contains(fault.Of(err).Hint, hint) {
-			t.Errorf("%s: %v", arch, err)
+			t.Errorf("%s: FindServer: got %v, want an error with hint containing %q", arch, err, hint)
 		}
 	}
 }

@@ -65,7 +65,7 @@ func TestLockIsHeldWhileShellLives(t *testing.T) {
 		t.Errorf("taking the lock of a zombie: exit status %d, want 0", code)
 	}
 	if err := shell.Wait(); err != nil && !strings.Contains(err.Error(), "exit status") {
-		t.Error(err)
+		t.Errorf("waiting for the shell: got %v, want an exit status", err)
 	}
 	if left, _ := filepath.Glob(filepath.Join(dir, "install.lock.*")); len(left) > 0 {
 		t.Errorf("files left: %q", left)

@@ -27,7 +27,7 @@ func TestOnlyItsOwnPlaneIsContinued(t *testing.T) {
 		}
 		state, _ := parseState(c.host)
 		if _, err := OpenRecord(dir, state); (err == nil) != c.own {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("%s: OpenRecord: got %v, want success only for the record's own plane", name, err)
 		}
 	}
 }

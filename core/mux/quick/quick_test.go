@@ -55,11 +55,11 @@ func newHost(t *testing.T, c *net.UnixConn) *host {
 	}
 	messages, err := syscall.ParseSocketControlMessage(oob[:n])
 	if err != nil || len(messages) != 1 {
-		t.Fatal(messages, err)
+		t.Fatalf("ParseSocketControlMessage: got messages %v, error %v; want 1 entry in messages and no error", messages, err)
 	}
 	fds, err := syscall.ParseUnixRights(&messages[0])
 	if err != nil || len(fds) != 1 {
-		t.Fatal(fds, err)
+		t.Fatalf("ParseUnixRights(&messages[0]): got fds %v, error %v; want 1 entry in fds and no error", fds, err)
 	}
 	req, err := ParseRequest(text())
 	if err != nil {
@@ -166,7 +166,7 @@ func TestOutputAndExitCodeArrive(t *testing.T) {
 	large := strings.Repeat("x", 3*bulk+1)
 	c := served(t, func(h *host) {
 		if r := h.req; !sessionid.Is(r.Session) || !cmp.Equal(r.Args, words) || r.Getenv("HOME") != os.Getenv("HOME") || r.Width != 0 {
-			t.Errorf("%+v", r)
+			t.Errorf("request: got %+v, want a session ID, the client's arguments and HOME, and width 0", r)
 		}
 		h.expect(Go, 0)
 		h.say(Begin)
@@ -188,7 +188,7 @@ func TestCommandWithoutBeginGoesToFleetFront(t *testing.T) {
 		"an older fleet-host":       func(h *host) { h.expect(Go, 0); h.Write([]byte("\x00\x00\x00\x02{}")) },
 	} {
 		if c := served(t, serve); c.exit != 0 || c.done || !cmp.Equal(c.goOn, words) || c.out+c.errOut != "" {
-			t.Errorf("%s: %+v", name, c)
+			t.Errorf("%s: served(serve): got %+v, want a silent handover with the same arguments", name, c)
 		}
 	}
 }
@@ -231,7 +231,7 @@ func TestCommandIsRejoinedAtLastWrittenByte(t *testing.T) {
 			c.serve(h)
 		})
 		if got.done || !cmp.Equal(got.goOn, rejoined(c.at)) {
-			t.Errorf("%s: %v, %q", name, got.done, got.goOn)
+			t.Errorf("%s: served: got got.done %v, got.goOn %q; want a rejoin at the last written byte", name, got.done, got.goOn)
 		}
 	}
 }
@@ -246,10 +246,10 @@ func TestReadingCommandRunsAgainOnlyWithoutOutput(t *testing.T) {
 		}
 	}
 	if c := served(t, begun(""), ls); c.done || !cmp.Equal(c.goOn, []string{"fleet", "ls"}) {
-		t.Errorf("%+v", c)
+		t.Errorf("served: got %+v, want a handover to fleet ls", c)
 	}
 	if c := served(t, begun("NAME"), ls); !c.done || c.exit != 1 || !strings.Contains(c.errOut, "before the output was complete") {
-		t.Errorf("%+v", c)
+		t.Errorf(`served: got %+v, want c.done = true, exit 1 and c.errOut containing "before the output was complete"`, c)
 	}
 }
 
@@ -282,7 +282,7 @@ func TestInputIsReadOnlyOnRequest(t *testing.T) {
 		h.expect(Input, 5)
 		text := make([]byte, 5)
 		if _, err := io.ReadFull(h, text); err != nil || string(text) != "input" {
-			t.Errorf("%q %v", text, err)
+			t.Errorf(`io.ReadFull(h, text): got text %q, error %v; want text "input" and no error`, text, err)
 		}
 		h.say(Input)
 		h.expect(Input, 0)
@@ -290,7 +290,7 @@ func TestInputIsReadOnlyOnRequest(t *testing.T) {
 	state, file, _ := strings.Cut(strings.Join(c.goOn, " "), "0:0:5:")
 	fd, err := strconv.Atoi(strings.Fields(file)[0])
 	if c.done || err != nil || !strings.HasSuffix(state, "@") {
-		t.Fatalf("%v, %q", c.done, c.goOn)
+		t.Fatalf(`served: got c.done %v, c.goOn %q; want c.done = false, no error and state ending in "@"`, c.done, c.goOn)
 	}
 	// fleet-host gets a file with the input, so that it can send the part that the session has not received.
 	kept := os.NewFile(uintptr(fd), "kept")
@@ -339,7 +339,7 @@ func TestFleetFrontReportsFailedWrite(t *testing.T) {
 			a.stdout, a.args = x.to, x.args
 		})
 		if c.exit != x.exit || c.done != (x.goOn == nil) || !cmp.Equal(c.goOn, x.goOn) || c.errOut != "" {
-			t.Errorf("%s: %+v", name, c)
+			t.Errorf("%s: served: got %+v, want the exit and handover of this case, and empty stderr", name, c)
 		}
 	}
 }
@@ -361,7 +361,7 @@ func TestSignalFromTimeoutCountsOnce(t *testing.T) {
 		a.relay(signals)
 		syscall.Close(ends[0])
 		if got, err := io.ReadAll(far); err != nil || !bytes.Equal(got, AppendFrame(nil, Signal, 15)) {
-			t.Errorf("%q, %v", got, err)
+			t.Errorf("frames: got %q, error %v; want a single SIGTERM", got, err)
 		}
 	})
 }
@@ -378,7 +378,7 @@ func TestSignalBeforeBeginEndsProcess(t *testing.T) {
 	out, err := signalled(t).CombinedOutput()
 	var ended *exec.ExitError
 	if !errors.As(err, &ended) || ended.Sys().(syscall.WaitStatus).Signal() != syscall.SIGTERM {
-		t.Errorf("%v: %s", err, out)
+		t.Errorf("process: got error %v, output %s; want it killed by SIGTERM", err, out)
 	}
 }
 
@@ -393,7 +393,7 @@ func signalled(t *testing.T) *exec.Cmd {
 func TestLastSignalIsRepeatedAfterRejoin(t *testing.T) {
 	if os.Getenv("QUICK_TEST_SIGNALLED") == "" { // use another process, because the signal would also reach the commands of other tests
 		if out, err := signalled(t).CombinedOutput(); err != nil {
-			t.Errorf("%v: %s", err, out)
+			t.Errorf("signalled failed: %v, output %s", err, out)
 		}
 		return
 	}
@@ -412,7 +412,7 @@ func TestLastSignalIsRepeatedAfterRejoin(t *testing.T) {
 			c.after(h)
 		})
 		if got.done || !cmp.Equal(got.goOn, rejoined(c.at)) {
-			t.Errorf("%s: %v, %q", name, got.done, got.goOn)
+			t.Errorf("%s: served: got got.done %v, got.goOn %q; want a rejoin at the last written byte", name, got.done, got.goOn)
 		}
 	}
 }
@@ -421,7 +421,7 @@ func TestOnlyExecIsRejoined(t *testing.T) {
 	for _, line := range []string{"fleet", "fleet ls", "fleet cp -- a box:b", "fleet exec"} {
 		a := attempt{args: strings.Fields(line)}
 		if got := a.rejoin(); !cmp.Equal(got, a.args) {
-			t.Errorf("%q", got)
+			t.Errorf("rejoin: got %q, want the arguments of this case", got)
 		}
 	}
 }
@@ -435,7 +435,7 @@ func FuzzParseRequest(f *testing.F) {
 		}
 		again, err := ParseRequest(string(r.message()[4:]))
 		if err != nil || !cmp.Equal(r, again) {
-			t.Errorf("%+v, %+v, %v", r, again, err)
+			t.Errorf("ParseRequest: got %+v, again %+v, error %v; want the same request after a round trip", r, again, err)
 		}
 		r.Getenv("HOME")
 	})
@@ -447,7 +447,7 @@ func FuzzReadFrame(f *testing.F) {
 	f.Fuzz(func(t *testing.T, b []byte) {
 		kind, n, err := ReadFrame(bytes.NewReader(b))
 		if err == nil && (n < 0 || !bytes.HasPrefix(b, AppendFrame(nil, kind, n))) {
-			t.Errorf("%q %d", kind, n)
+			t.Errorf("ReadFrame: got kind %q, %d; want an error or a frame that encodes to the input", kind, n)
 		}
 	})
 }

@@ -12,10 +12,10 @@ import (
 
 func TestWarningShowsNoNegativeAge(t *testing.T) {
 	if got := confirmed(90); got != "at most 1m30s ago" {
-		t.Error(got)
+		t.Errorf(`confirmed(90): got %q, want "at most 1m30s ago"`, got)
 	}
 	if got := confirmed(-90); strings.Contains(got, "ago") {
-		t.Error(got)
+		t.Errorf(`confirmed(-90): got %q, want text without "ago"`, got)
 	}
 }
 

@@ -124,14 +124,14 @@ func TestCallWritesOutputInOrder(t *testing.T) {
 	large := strings.Repeat("x", maxCollected+1)
 	c := call(t, func(ctx context.Context, c *Call) int {
 		if c.Getenv("HOME") != "/home/x" || c.Dir != "/dir" || len(c.Args) != 2 {
-			t.Errorf("%+v", c.Request)
+			t.Errorf("request: got %+v, want the client's HOME, directory and two arguments", c.Request)
 		}
 		io.WriteString(c.Writer(quick.Notice), "early")
 		if _, err := c.Writer(quick.Stdout).Write(make([]byte, maxEarly)); err == nil || c.Begun() {
 			t.Error("much output was accepted before Begin")
 		}
 		if session, _, err := c.Begin(ctx, false); err != nil || session != "s_abcdefghij" || !c.Begun() {
-			t.Error(session, err)
+			t.Errorf("Begin: got session %q, error %v; want the client's session ID and a begun call", session, err)
 		}
 		out := c.Writer(quick.Stdout)
 		io.WriteString(out, "one ")
@@ -155,10 +155,10 @@ func TestCallWritesOutputInOrder(t *testing.T) {
 func TestCallWithoutBeginSendsNothing(t *testing.T) {
 	c := call(t, func(context.Context, *Call) int { return 5 })
 	if b, err := io.ReadAll(c); len(b) > 0 || err != nil && !errors.Is(err, syscall.ECONNRESET) {
-		t.Errorf("%q %v", b, err)
+		t.Errorf("io.ReadAll(c): got %q, error %v; want nothing sent", b, err)
 	}
 	if b, err := io.ReadAll(c.pipe); len(b) > 0 || err != nil {
-		t.Errorf("%q %v", b, err)
+		t.Errorf("io.ReadAll(c.pipe): got %q, error %v; want nothing and no error", b, err)
 	}
 }
 
@@ -169,10 +169,10 @@ func TestMuchOutputOfReadingCommandBegins(t *testing.T) {
 		out := c.Writer(quick.Stdout)
 		io.WriteString(out, "first")
 		if command.TerminalWidth(out) != 80 || c.Begun() {
-			t.Error(command.TerminalWidth(out), c.Begun())
+			t.Errorf("before any output: got %v, %v; want width 80 and a call that has not begun", command.TerminalWidth(out), c.Begun())
 		}
 		if _, err := io.WriteString(out, large); err != nil || !c.Begun() {
-			t.Error(err)
+			t.Errorf("large write: got %v, want no error and a begun call", err)
 		}
 		if _, _, err := c.Begin(ctx, false); err != nil {
 			t.Error(err)
@@ -196,7 +196,7 @@ func TestPanicEndsOnlyItsCommand(t *testing.T) {
 	c.send(quick.Go, 0, "")
 	c.hears(quick.Begin)
 	if b, err := io.ReadAll(c.pipe); len(b) > 0 || err != nil { // there must be no frame with an exit code, so that fleet-host continues the command
-		t.Errorf("%q %v", b, err)
+		t.Errorf("io.ReadAll(c.pipe): got %q, error %v; want nothing and no error", b, err)
 	}
 }
 
@@ -222,7 +222,7 @@ func TestCopyOfOlderClientIsDeclined(t *testing.T) {
 	}
 	var answer mux.Answer
 	if err := mux.ReadMessage(conn, &answer); err != nil || answer.Error == nil || answer.Error.Code != "copy_declined" {
-		t.Errorf("%+v, %v", answer, err)
+		t.Errorf(`ReadMessage: got answer %+v, error %v; want answer.Error set, answer.Error.Code = "copy_declined" and no error`, answer, err)
 	}
 }
 
@@ -248,10 +248,10 @@ func TestFailedWriteOfClientEndsContext(t *testing.T) {
 		}
 		<-within.Done()
 		if err := context.Cause(within); !errors.Is(err, agentclient.ErrOutput) || !errors.Is(err, syscall.ENOSPC) || ctx.Err() != nil {
-			t.Error(err)
+			t.Errorf("Cause: got %v, want ErrOutput wrapping ENOSPC, with the parent context alive", err)
 		}
 		if _, err := io.WriteString(c.Stderr(), "more"); !errors.Is(err, syscall.ENOSPC) {
-			t.Error(err)
+			t.Errorf("io.WriteString: got %v, want syscall.ENOSPC", err)
 		}
 		io.WriteString(c.Writer(quick.Notice), "full")
 		return 1
@@ -273,7 +273,7 @@ func TestInputIsRequestedWhenItIsRead(t *testing.T) {
 			t.Error(err)
 		}
 		if b, err := io.ReadAll(in); err != nil || string(b) != "one two" {
-			t.Errorf("%q %v", b, err)
+			t.Errorf(`reading input: got %q, error %v; want "one two"`, b, err)
 		}
 		if _, err := c.Input().Read(make([]byte, 1)); !errors.Is(err, agentclient.ErrDetached) {
 			t.Errorf("%v: the loss of the client must not look like the end of the input", err)
@@ -313,12 +313,12 @@ func TestSignalsReachCommand(t *testing.T) {
 	c.send(quick.Signal, int64(syscall.SIGTERM), "")
 	close(begun)
 	if s := <-got; s != syscall.SIGTERM {
-		t.Error(s)
+		t.Errorf("got %v, want syscall.SIGTERM", s)
 	}
 	c.Close()
 	for range 2 {
 		if s := <-got; s != syscall.SIGHUP {
-			t.Error(s)
+			t.Errorf("got %v, want syscall.SIGHUP", s)
 		}
 	}
 }

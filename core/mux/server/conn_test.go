@@ -78,7 +78,7 @@ func ask(t *testing.T, c net.Conn, needed bool) {
 	}
 	var a mux.Answer
 	if err := mux.ReadMessage(c, &a); err != nil || !a.Need {
-		t.Fatalf("%+v %v", a, err)
+		t.Fatalf("ReadMessage: got %+v, error %v; want Need = true and no error", a, err)
 	}
 	if err := mux.WriteMessage(c, route); err != nil {
 		t.Fatal(err)
@@ -101,7 +101,7 @@ func refusal(t *testing.T, c net.Conn) string {
 	t.Helper()
 	var a mux.Answer
 	if err := mux.ReadMessage(c, &a); err != nil || a.Error == nil {
-		t.Fatalf("%+v %v", a, err)
+		t.Fatalf("ReadMessage: got %+v, error %v; want Error set and no error", a, err)
 	}
 	return a.Error.Message
 }
@@ -127,7 +127,7 @@ func TestCanceledDialIsNotShared(t *testing.T) { // R32
 	second := connect()
 	ask(t, second, false)
 	if msg := refusal(t, second); !strings.Contains(msg, "the second dial") {
-		t.Errorf("%q", msg)
+		t.Errorf(`refusal(second): got %q, want text containing "the second dial"`, msg)
 	}
 	close(release)
 }
@@ -150,7 +150,7 @@ func TestDroppedDialReturnsReason(t *testing.T) { // R32
 		w.drop("the login session at the plane ended")
 	}
 	if msg := refusal(t, c); !strings.Contains(msg, "the login session at the plane ended") {
-		t.Errorf("%q", msg)
+		t.Errorf(`refusal(c): got %q, want text containing "the login session at the plane ended"`, msg)
 	}
 }
 
@@ -175,7 +175,7 @@ func TestAllWaitingClientsGetOutputOfDial(t *testing.T) { // R32
 				return text + a.Error.Message
 			}
 			if a.Said == nil {
-				t.Fatalf("%+v", a)
+				t.Fatalf("got %+v, want Said set", a)
 			}
 			text += string(a.Said)
 		}
@@ -193,13 +193,13 @@ func TestAllWaitingClientsGetOutputOfDial(t *testing.T) { // R32
 	}
 	close(second)
 	if got := hears(late); got != "early late\nno way" {
-		t.Errorf("%q", got)
+		t.Errorf(`hears(late): got %q, want "early late\nno way"`, got)
 	}
 	if got := hears(first); got != "early late\nno way" {
-		t.Errorf("%q", got)
+		t.Errorf(`hears(first): got %q, want "early late\nno way"`, got)
 	}
 	if msg := refusal(t, older); msg != "no way" { // an older fleet does not know Answer.Said, so it gets only the error
-		t.Errorf("%q", msg)
+		t.Errorf(`refusal(older): got %q, want "no way"`, msg)
 	}
 }
 
@@ -231,7 +231,7 @@ func TestSpeechIsLimited(t *testing.T) {
 		t.Errorf("%d bytes", len(text))
 	}
 	if got := s.afterDial(); string(got) != "bc" {
-		t.Errorf("%q", got)
+		t.Errorf(`afterDial: got %q, want "bc"`, got)
 	}
 }
 
@@ -260,7 +260,7 @@ func TestServerSurvivesLackOfDescriptors(t *testing.T) {
 	}
 	var a mux.Answer
 	if err := mux.ReadMessage(c, &a); err != nil || a.Mux == nil {
-		t.Errorf("%+v %v", a, err)
+		t.Errorf("ReadMessage: got %+v, error %v; want Mux set and no error", a, err)
 	}
 }
 

@@ -34,7 +34,7 @@ func TestClosedSpareIsNotUsed(t *testing.T) {
 		go good.Write([]byte("hello"))
 		b := make([]byte, 5)
 		if _, err := io.ReadFull(got, b); err != nil || string(b) != "hello" {
-			t.Errorf("%q, %v", b, err)
+			t.Errorf(`reading the connection: got %q, error %v; want "hello"`, b, err)
 		}
 		if more := p.take(); more != nil {
 			t.Error("one that had ended was given out")

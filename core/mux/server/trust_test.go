@@ -60,6 +60,6 @@ func TestPinRemovedDuringLoginRefusesConnection(t *testing.T) { // R2, R32
 	ask(t, c, true)
 	var a mux.Answer
 	if err := mux.ReadMessage(c, &a); err != nil || a.Error == nil || a.Error.Code != "host_key_changed" {
-		t.Errorf("%+v, %v", a, err)
+		t.Errorf(`ReadMessage: got %+v, error %v; want Error set, Error.Code = "host_key_changed" and no error`, a, err)
 	}
 }

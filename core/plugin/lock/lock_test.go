@@ -28,7 +28,7 @@ func TestLockFileDoesNotDependOnOrderOfEntries(t *testing.T) {
 	}
 	two, err := Lock{}.With(b).With(a).With(b).Encode()
 	if err != nil || string(one) != string(two) {
-		t.Errorf("%s\n%s\n%v", one, two, err)
+		t.Errorf("Encode: got one %s, two %s, error %v; want the same bytes for both orders", one, two, err)
 	}
 	path := filepath.Join(t.TempDir(), FileName)
 	if err := Write(path, Lock{}.With(b).With(a)); err != nil {
@@ -36,7 +36,7 @@ func TestLockFileDoesNotDependOnOrderOfEntries(t *testing.T) {
 	}
 	l, err := Read(path)
 	if err != nil || !reflect.DeepEqual(l.Plugins, []Entry{a, b}) {
-		t.Errorf("%+v, %v", l, err)
+		t.Errorf("Read: got %+v, error %v; want both entries in order", l, err)
 	}
 	if _, ok := l.Without("fleet-probe-a").Get("fleet-probe-a"); ok {
 		t.Error("the entry still exists")
@@ -46,7 +46,7 @@ func TestLockFileDoesNotDependOnOrderOfEntries(t *testing.T) {
 func TestMissingLockFileMeansEmptyLock(t *testing.T) {
 	l, err := Read(filepath.Join(t.TempDir(), "none"))
 	if err != nil || len(l.Plugins) != 0 {
-		t.Errorf("%+v, %v", l, err)
+		t.Errorf("Read: got %+v, error %v; want no Plugins and no error", l, err)
 	}
 }
 
@@ -67,7 +67,7 @@ func TestOneInvalidPartMakesWholeLockInvalid(t *testing.T) { // R40
 		"twice":          strings.Replace(string(good), `"plugins": [`, `"plugins": [`+strings.TrimSuffix(strings.TrimSpace(string(good[strings.Index(string(good), "[")+1:strings.LastIndex(string(good), "]")])), ",")+",", 1),
 	} {
 		if l, err := Parse([]byte(text)); !errors.Is(err, ErrMalformed) {
-			t.Errorf("%s: %+v, %v", name, l, err)
+			t.Errorf("%s: Parse: got %+v, error %v; want ErrMalformed", name, l, err)
 		}
 	}
 	if _, err := Parse(good); err != nil {
@@ -94,7 +94,7 @@ func FuzzLock(f *testing.F) {
 			t.Fatal(err)
 		}
 		if m, err := Parse(again); err != nil || len(m.Plugins) != len(l.Plugins) {
-			t.Fatalf("%s\n%v", again, err)
+			t.Fatalf("Parse: got again %s, error %v; want the same number of plugins after a round trip", again, err)
 		}
 	})
 }

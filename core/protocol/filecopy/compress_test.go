@@ -65,7 +65,7 @@ func FuzzSegments(f *testing.F) {
 			t.Errorf("%d bytes expand to %d", len(stream), n)
 		}
 		if err != nil && err != io.ErrUnexpectedEOF && !errors.Is(err, ErrMalformed) {
-			t.Error(err)
+			t.Errorf("io.Copy: got %v, want no error, io.ErrUnexpectedEOF or ErrMalformed", err)
 		}
 	})
 }

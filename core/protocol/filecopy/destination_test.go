@@ -40,12 +40,12 @@ func TestOpenDestinationFollowsRulesOfCp(t *testing.T) {
 		d, err := OpenDestination(Local{}, dir+"/"+x.at, x.base, x.as)
 		if err != nil {
 			if got := refusal(err, "").Code; got != x.code || x.code == "" {
-				t.Errorf("%+v: %s: %v", x, got, err)
+				t.Errorf("%+v: got %s, error %v; want %q and non-empty x.code", x, got, err, x.code)
 			}
 			continue
 		}
 		if got := strings.TrimPrefix(d.Path(), dir+"/"); got != x.path || d.name != x.name || x.code != "" {
-			t.Errorf("%+v: %q, %q", x, got, d.name)
+			t.Errorf("%+v: OpenDestination: got %q, d.name %q; want %v, d.name = %v and empty x.code", x, got, d.name, x.path, x.name)
 		}
 		d.Close()
 	}
@@ -56,7 +56,7 @@ func TestFileIsNotCopiedToNameWithSlash(t *testing.T) {
 	write(t, dir+"/from", "x", 0o600)
 	o := attempt{from: dir + "/from", to: dir + "/new/", plain: true}.run(t)
 	if list, _ := os.ReadDir(dir); len(list) != 1 || o.received == nil {
-		t.Errorf("%+v, %v", o, list)
+		t.Errorf("os.ReadDir(dir): got %+v, list %v; want 1 entry in list and o.received set", o, list)
 	}
 }
 

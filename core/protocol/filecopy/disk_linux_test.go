@@ -29,11 +29,11 @@ func TestFullDiskKeepsOldContentAndNoTemporaryFile(t *testing.T) {
 		o := attempt{from: dir + "/from", to: dir + "/disk/to", plain: true, lanes: lanes}.run(t)
 		for _, err := range []error{o.sent, o.received} {
 			if e := new(wire.Refusal); !errors.As(err, &e) || e.Code != "disk_full" {
-				t.Errorf("%v", err)
+				t.Errorf("copy to a full disk: got %v, want disk_full", err)
 			}
 		}
 		if b, _ := os.ReadFile(dir + "/disk/to"); string(b) != "old" {
-			t.Errorf("%q", b)
+			t.Errorf("destination: got %q, want its old content", b)
 		}
 		if left, _ := filepath.Glob(dir + "/disk/" + tempName + "*"); len(left) > 0 {
 			t.Errorf("%v are left", left)

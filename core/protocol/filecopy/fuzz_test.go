@@ -21,7 +21,7 @@ func FuzzFrames(f *testing.F) {
 			typ, p, err := r.Next()
 			if err != nil {
 				if err != io.EOF && err != io.ErrUnexpectedEOF && !errors.Is(err, ErrMalformed) {
-					t.Errorf("%v", err)
+					t.Errorf("reading frames: got %v, want an EOF or ErrMalformed", err)
 				}
 				return
 			}
@@ -57,7 +57,7 @@ func FuzzFrames(f *testing.F) {
 			case Ask, Keep, Hole:
 				_, first, count, err := parseRange(typ, p)
 				if err == nil && (first < 0 || count < 0) {
-					t.Errorf("%d, %d", first, count)
+					t.Errorf("parsed range: got first %d, count %d; want no negative values", first, count)
 				}
 				continue
 			default:
@@ -66,7 +66,7 @@ func FuzzFrames(f *testing.F) {
 			}
 			if err != nil {
 				if !errors.Is(err, ErrMalformed) {
-					t.Errorf("%v", err)
+					t.Errorf("got %v, want ErrMalformed", err)
 				}
 				continue
 			}

@@ -56,7 +56,7 @@ func TestFileThatGrowsIsCopiedUnlessItIsRewritten(t *testing.T) {
 				t.Errorf("%d bytes: %+v", len(got), o)
 			}
 			if !c.copied && (len(o.problems) != 1 || o.problems[0].Code != wire.CodeChanged) {
-				t.Errorf("%+v", o)
+				t.Errorf("copy: got %+v, want one problem that reports the change", o)
 			}
 		})
 	}

@@ -88,7 +88,7 @@ func TestInvitationSurvivesWrappingAtAnyColumn(t *testing.T) {
 			for _, lineBreak := range []string{"\r\n", "=\r\n", " \n> "} {
 				wrapped := regexp.MustCompile(fmt.Sprintf(`(.{%d})(.)`, width)).ReplaceAllString(text, "${1}"+lineBreak+"${2}")
 				if got, err := Parse([]byte(wrapped + "\n\nBest wishes")); err != nil || got.Format().Reveal() != text {
-					t.Fatalf("%v:\n%s", err, wrapped)
+					t.Fatalf("Parse: got error %v, wrapped %s; want the original invitation", err, wrapped)
 				}
 			}
 		}

@@ -46,7 +46,7 @@ func TestSignatureIsValidForOneStatementOnly(t *testing.T) {
 func TestKeyCannotBePrinted(t *testing.T) {
 	key := derive(t, "seed", "one")
 	if got := fmt.Sprintf("%v %#v", key, *key); got != "[machine key] [machine key]" {
-		t.Error(got)
+		t.Errorf(`got %q, want "[machine key] [machine key]"`, got)
 	}
 }
 

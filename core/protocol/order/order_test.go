@@ -49,7 +49,7 @@ func TestMachineReadsExactlyTheSignedText(t *testing.T) {
 		t.Fatal(err)
 	}
 	if diff := cmp.Diff(o, back); diff != "" {
-		t.Error(diff)
+		t.Errorf(`Diff: got %q, want ""`, diff)
 	}
 	other, _, _ := example(t)
 	if _, _, err := other.Open(s.Sealed); err != ErrUnreadable {
@@ -97,7 +97,7 @@ func TestDigestsTellOnlyWhatIsEqual(t *testing.T) {
 func TestAddressIsReadAsPrinted(t *testing.T) {
 	_, a, _ := example(t)
 	if got, err := ParseAddress(a.String()); err != nil || got != a {
-		t.Errorf("%v, %v", got, err)
+		t.Errorf("ParseAddress: got %v, error %v; want %v and no error", got, err, a)
 	}
 	for _, bad := range []string{"", ".", a.Audience, a.Audience + ".", a.Audience + ".age1", strings.ToUpper(a.String()), " " + a.String(), a.String()[1:]} {
 		if _, err := ParseAddress(bad); err == nil {
@@ -123,7 +123,7 @@ func TestTextOfEveryOrderIsReadBack(t *testing.T) {
 			t.Fatal(err)
 		}
 		if diff := cmp.Diff(c.Argv, back.Argv); diff != "" {
-			t.Error(diff)
+			t.Errorf(`Diff: got %q, want ""`, diff)
 		}
 	})
 }

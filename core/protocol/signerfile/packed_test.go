@@ -29,7 +29,7 @@ func TestKeyWithUnknownLimitMayRunNothing(t *testing.T) { // R37
 		_, err := applyOptions(&key, []string{`script="` + noScript + " " + packedRights + items + `"`})
 		want := &wire.SignerLimits{Scripts: []wire.AllowedScript{{SHA256: noScript, Name: packedRights + items}}}
 		if err != nil || !reflect.DeepEqual(key.Limits, want) {
-			t.Errorf("%s: %+v, %v", items, key.Limits, err)
+			t.Errorf("%s: applyOptions: got key.Limits %+v, error %v; want key.Limits %v and no error", items, key.Limits, err, want)
 		}
 	}
 }

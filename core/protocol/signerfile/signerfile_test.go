@@ -27,7 +27,7 @@ func TestOptionsNarrowKey(t *testing.T) { // R37
 	} {
 		keys, warnings, err := Read([]byte(options + " " + key + " ci\n"))
 		if err != nil || len(warnings) > 0 || Describe(keys[0]) != want || keys[0].Comment != "ci" {
-			t.Errorf("%s: %+v, %q, %v", options, keys, warnings, err)
+			t.Errorf("%s: Read: got keys %+v, warnings %q, error %v; want the described key with comment ci and no warnings", options, keys, warnings, err)
 		}
 	}
 }
@@ -35,7 +35,7 @@ func TestOptionsNarrowKey(t *testing.T) { // R37
 func TestLimitThatCannotBeReadRefusesList(t *testing.T) {
 	for _, options := range []string{`command=""`, `command=id`, `command`, `command="echo 'a"`, `expiry-time="soon"`, `expiry-time="00010101Z"`, `script="abc x"`} {
 		if keys, _, err := Read([]byte(options + " " + key)); err == nil {
-			t.Errorf("%s: %+v", options, keys)
+			t.Errorf("%s: Read: got %+v, want an error", options, keys)
 		}
 	}
 	if keys, _, err := Read([]byte(`command="id" ` + key + "\n" + key)); err == nil {
@@ -46,7 +46,7 @@ func TestLimitThatCannotBeReadRefusesList(t *testing.T) {
 func TestIgnoredOptionsCauseWarning(t *testing.T) {
 	_, warnings, err := Read([]byte("# team\n" + `from="10.0.0.1",verify-required ` + key))
 	if err != nil || len(warnings) != 1 || !strings.Contains(warnings[0], `line 2: machines ignore "from", "verify-required"`) {
-		t.Error(warnings, err)
+		t.Errorf("Read: got warnings %v, error %v; want one warning that names the ignored options on line 2", warnings, err)
 	}
 }
 
@@ -59,7 +59,7 @@ func TestParseCommand(t *testing.T) {
 		`A=1 env`:                       {"sh", "-c", `A=1 env`},
 	} {
 		if got, err := ParseCommand(text); err != nil || !slices.Equal(got, want) {
-			t.Errorf("%s: %q, %v", text, got, err)
+			t.Errorf("%s: ParseCommand: got %q, error %v; want %v and no error", text, got, err, want)
 		}
 	}
 }

@@ -99,7 +99,7 @@ func TestPartyAcceptsOnlyDescendant(t *testing.T) { // R46
 	} {
 		got, err := inForce.Apply(must(ParseUpdate(test.update.Format())), nil)
 		if !errors.Is(err, test.err) || err == nil && got.Head.Digest != test.head.Head.Digest {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("%s: Apply: got %v, want the error or head of this case", name, err)
 		}
 	}
 }

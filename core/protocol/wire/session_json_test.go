@@ -27,7 +27,7 @@ func TestSessionRequestKeepsAllBytes(t *testing.T) {
 			t.Errorf("%s: the JSON has %d bytes", name, len(b))
 		}
 		if bytes := strings.Contains(name, "bytes"); strings.Contains(string(b), "_b64") != bytes {
-			t.Errorf("%s: %.200s", name, b)
+			t.Errorf("%s: JSON: got %.200s, want a _b64 field only for raw bytes", name, b)
 		}
 	}
 }

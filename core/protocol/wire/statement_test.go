@@ -22,7 +22,7 @@ func TestParseStatementRefusesOtherForms(t *testing.T) {
 	}
 	got, err := ParseStatement(text)
 	if err != nil || got.Value() != good.URL {
-		t.Fatal(got, err)
+		t.Fatalf("ParseStatement: got %+v, error %v; want the signed URL", got, err)
 	}
 	for name, b := range map[string]string{
 		"empty":        "",
@@ -33,7 +33,7 @@ func TestParseStatementRefusesOtherForms(t *testing.T) {
 		"other schema": strings.Replace(string(text), SchemaStatement, SchemaMaterial, 1),
 	} {
 		if s, err := ParseStatement([]byte(b)); err == nil {
-			t.Errorf("%s: %+v", name, s)
+			t.Errorf("%s: ParseStatement: got %+v, want an error", name, s)
 		}
 	}
 	for name, change := range map[string]func(*Statement){

@@ -74,7 +74,7 @@ func TestSignalFromTimeoutIsNoSecondInterrupt(t *testing.T) {
 		got <- syscall.SIGTERM
 		synctest.Wait()
 		if name := <-passed; name != "TERM" || ctx.Err() != nil {
-			t.Errorf("%s, %v", name, ctx.Err())
+			t.Errorf("signal: got name %s, %v; want TERM with the context alive", name, ctx.Err())
 		}
 		time.Sleep(interrupt.RepeatWindow)
 		got <- syscall.SIGTERM

@@ -103,7 +103,7 @@ func TestMachinesShareTheCauseOfAnExitCode(t *testing.T) {
 	}}
 	synctest.Test(t, func(t *testing.T) {
 		if _, errOut, _ := u.run(t, "--all"); !strings.HasPrefix(errOut, "box-[0-2] (3): no such program (exit status 127)\n") {
-			t.Error(errOut)
+			t.Errorf(`run("--all"): got stderr %q, want text starting with "box-[0-2] (3): no such program (exit status 127)\n"`, errOut)
 		}
 	})
 }
@@ -119,7 +119,7 @@ func TestInterruptNamesTheMachinesThatGoOn(t *testing.T) {
 	}
 	synctest.Test(t, func(t *testing.T) {
 		if _, errOut, _ := u.run(t, "--all --parallel 1"); !strings.HasPrefix(errOut, "fleet: interrupted, and still waiting for box-1\n") {
-			t.Error(errOut)
+			t.Errorf(`run("--all --parallel 1"): got stderr %q, want text starting with "fleet: interrupted, and still waiting for box-1\n"`, errOut)
 		}
 	})
 }

@@ -115,7 +115,7 @@ func TestResultsAreSorted(t *testing.T) {
 		names = append(names, strings.Fields(l)[1])
 	}
 	if len(names) != n || !slices.IsSorted(names) {
-		t.Error(names)
+		t.Errorf("results: got %v, want all machines in sorted order", names)
 	}
 }
 
@@ -157,11 +157,11 @@ func TestMaxFailedStartsNoFurtherMachine(t *testing.T) {
 	}
 	var sum wire.Summary
 	if err := json.Unmarshal([]byte(lines[5]), &sum); err != nil || sum != (wire.Summary{Schema: wire.SchemaSummary, Failed: 2, NotBegun: 3}) {
-		t.Errorf("%+v %v", sum, err)
+		t.Errorf("summary: got sum %+v, error %v; want 2 failed and 3 not begun", sum, err)
 	}
 	var r wire.Result
 	if err := json.Unmarshal([]byte(lines[3]), &r); err != nil || r.OK || r.Status != wire.StatusNotBegun || r.Error.Message != "not begun: 2 machines failed" {
-		t.Errorf("%s: %v", lines[3], err)
+		t.Errorf("%s: result: got %v, want not begun because 2 machines failed", lines[3], err)
 	}
 	if _, errOut, _ := u.run(t, "--all --parallel 1 --max-failed 2"); !strings.HasSuffix(errOut, `
 failed: box-[0-1] (2)
@@ -265,7 +265,7 @@ func TestMachinesWithSameNameShowIDs(t *testing.T) {
 		return Outcome{}, err
 	}}
 	if out, _, _ := u.run(t, "--all --parallel 1"); out != two[0].ID+": x\n"+two[1].ID+": x\n" {
-		t.Error(out)
+		t.Errorf(`run("--all --parallel 1"): got stdout %v, want lines prefixed with IDs`, out)
 	}
 }
 
@@ -301,7 +301,7 @@ func TestInvalidSelectionsAreUsageErrors(t *testing.T) {
 func TestHintQuotesNameOfMachine(t *testing.T) {
 	m := lookup.Machine{ID: "m_a", Name: "web; reboot"}
 	if f := fault.Of(NoDestination(factory.CallOf(&command.Call{Getenv: func(string) string { return "" }}), m)); f.Hint != "fleet host link 'web; reboot' HOST" {
-		t.Error(f.Hint)
+		t.Errorf(`NoDestination: got hint %q, want "fleet host link 'web; reboot' HOST"`, f.Hint)
 	}
 }
 

@@ -34,7 +34,7 @@ func TestLinesOfMachinesDoNotMix(t *testing.T) {
 	for l := range strings.Lines(out) {
 		name, rest, _ := strings.Cut(l, ": ")
 		if rest != name+line+"\n" {
-			t.Fatalf("%q", l)
+			t.Fatalf("line: got %q, want one machine's complete line", l)
 		}
 	}
 }
@@ -79,7 +79,7 @@ func TestLongLineIsSplit(t *testing.T) {
 	for line := range strings.Lines(got.String()) {
 		var o wire.Output
 		if err := json.Unmarshal([]byte(line), &o); err != nil || o.DataB64 != nil || len(o.Data) > maxLine {
-			t.Fatalf("%v: %.80s", err, line)
+			t.Fatalf("json.Unmarshal: got error %v, line %.80s; want no DataB64, len(o.Data) at most %v and no error", err, line, maxLine)
 		}
 		all += o.Data
 	}
@@ -104,7 +104,7 @@ func FuzzOutputsKeepEveryByte(f *testing.F) {
 			n := min(step, len(rest))
 			for _, w := range []*lines{l, h} {
 				if k, err := w.Write(rest[:n]); k != n || err != nil {
-					t.Fatal(k, err)
+					t.Fatalf("Write: got %v, error %v; want everything written", k, err)
 				}
 			}
 			rest = rest[n:]
@@ -115,7 +115,7 @@ func FuzzOutputsKeepEveryByte(f *testing.F) {
 		for line := range bytes.Lines(got.Bytes()) {
 			var o wire.Output
 			if err := json.Unmarshal(line, &o); err != nil || (o.Data == "") == (o.DataB64 == nil) {
-				t.Fatal(err, string(line))
+				t.Fatalf("output record: got error %v, line %q; want exactly one of data and data_b64", err, string(line))
 			}
 			all = append(append(all, o.Data...), o.DataB64...)
 		}
@@ -124,7 +124,7 @@ func FuzzOutputsKeepEveryByte(f *testing.F) {
 		}
 		for line := range bytes.Lines(human.Bytes()) {
 			if !bytes.HasPrefix(line, []byte("m: ")) || line[len(line)-1] != '\n' {
-				t.Fatalf("%q", line)
+				t.Fatalf("line: got %q, want the machine's prefix and a final newline", line)
 			}
 		}
 	})

@@ -7,6 +7,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/google/go-cmp/cmp"
+
 	"fleet.example/fleet/core/fault"
 )
 
@@ -16,12 +18,12 @@ func TestParseEnv(t *testing.T) {
 		t.Fatal(err)
 	}
 	if want := map[string]string{"A": "1", "B": "a=b ", "C": "", "Z": "z"}; !maps.Equal(env, want) {
-		t.Errorf("%q", env)
+		t.Errorf("env mismatch (-want +got):\n%s", cmp.Diff(want, env))
 	}
 	for _, text := range []string{"A=1\nsecret", "A=1\n=secret", "A=1\ndeclare -x B=1", "A=1\n$env:B=1"} {
 		err := parseEnv(strings.NewReader(text), "f", env)
 		if err == nil || err.Error() != "f: line 2 is not K=V" || fault.Of(err).Exit != fault.Usage {
-			t.Errorf("%q: %v", text, err)
+			t.Errorf(`%q: parseEnv: got %v, want an error, error "f: line 2 is not K=V" and exit fault.Usage`, text, err)
 		}
 	}
 }
@@ -37,7 +39,7 @@ func FuzzEnv(f *testing.F) {
 		env := map[string]string{}
 		if err := parseEnv(strings.NewReader(text), "file", env); err != nil {
 			if !refusal.MatchString(err.Error()) {
-				t.Fatal(err)
+				t.Fatalf("error: got %v, want one of the known refusals", err)
 			}
 			return
 		}

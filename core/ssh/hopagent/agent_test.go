@@ -82,7 +82,7 @@ func served(t *testing.T, accepted ssh.PublicKey, keys ...ssh.Signer) (*Server, 
 		}
 	})
 	if st, err := os.Stat(path); err != nil || st.Mode().Perm() != 0o600 {
-		t.Errorf("%v, %v", st.Mode(), err)
+		t.Errorf("os.Stat(path): got mode %v, error %v; want mode 0600 and no error", st.Mode(), err)
 	}
 	c, err := net.Dial("unix", path)
 	if err != nil {
@@ -98,7 +98,7 @@ func TestSignsOnlyLoginToHop(t *testing.T) { // R40
 	pub := key.PublicKey()
 	sig, err := a.Sign(pub, good(pub).bytes())
 	if err != nil || pub.Verify(good(pub).bytes(), sig) != nil {
-		t.Fatal(err)
+		t.Fatalf("Sign: got %v, want a valid signature", err)
 	}
 	bound := good(pub)
 	bound.method, bound.hostKey = "publickey-hostbound-v00@openssh.com", string(host.PublicKey().Marshal())
@@ -157,7 +157,7 @@ func TestRefusesSSHSIG(t *testing.T) { // R40
 	out, err := cmd.CombinedOutput()
 	var exit *exec.ExitError
 	if !errors.As(err, &exit) || bytes.Contains(out, []byte("BEGIN SSH SIGNATURE")) {
-		t.Fatalf("%v: %s", err, out)
+		t.Fatalf("signing a file: got error %v, output %s; want a failure without a signature", err, out)
 	}
 }
 
@@ -165,7 +165,7 @@ func TestSignsNothingBeforeHostKeyIsAccepted(t *testing.T) { // R2
 	key := newSigner(t)
 	_, a := served(t, nil, key)
 	if keys, err := a.List(); err != nil || len(keys) != 1 {
-		t.Error(keys, err)
+		t.Errorf("List: got keys %v, error %v; want 1 entry in keys and no error", keys, err)
 	}
 	if _, err := a.Sign(key.PublicKey(), good(key.PublicKey()).bytes()); err == nil {
 		t.Error("the agent signed before the host key was accepted")
@@ -213,7 +213,7 @@ func TestSignsWithCertificate(t *testing.T) {
 	data := good(cert).bytes()
 	sig, err := a.Sign(cert, data)
 	if err != nil || key.PublicKey().Verify(data, sig) != nil {
-		t.Fatal(err)
+		t.Fatalf("Sign: got %v, want a valid signature", err)
 	}
 }
 

@@ -45,7 +45,7 @@ func TestPinsBelongToOnePlace(t *testing.T) { // R2
 		t.Fatal(err)
 	}
 	if ok, err := Check(place, pins, a); !ok || err != nil {
-		t.Fatal(ok, err)
+		t.Fatalf("Check: got %v, error %v; want ok = true and no error", ok, err)
 	}
 	_, err = Check(place, pins, b)
 	if f := fault.Of(err); f == nil || f.Exit != fault.HostKey || !strings.Contains(f.Msg, "host key changed: box: expected ssh-ed25519 "+ssh.FingerprintSHA256(a)+" got ssh-ed25519 "+ssh.FingerprintSHA256(b)) {
@@ -55,10 +55,10 @@ func TestPinsBelongToOnePlace(t *testing.T) { // R2
 		t.Fatal("a pin of one chain also applies to another:", pins, err)
 	}
 	if got := Algorithms(pins); !slices.Equal(got, []string{ssh.KeyAlgoED25519}) {
-		t.Fatal(got)
+		t.Fatalf("Algorithms: got %v, want only ssh-ed25519", got)
 	}
 	if err := s.Remove(t.Context(), other); fault.Of(err).Exit != fault.NotFound {
-		t.Fatal(err)
+		t.Fatalf("Remove: got %v, want exit fault.NotFound", err)
 	}
 	if err := s.Remove(t.Context(), place); err != nil {
 		t.Fatal(err)
@@ -134,23 +134,23 @@ func TestRevokedKeysAndAuthoritiesAreRefused(t *testing.T) { // R2
 	}
 	lines := linesFor(t, knownFile(t, "@cert-authority * "+auth(ca)), "box")
 	if e, err := FindEvidence(lines, "box", cert, now); err != nil || len(e) != 1 || e[0].Kind != EvidenceAuthority {
-		t.Fatal(e, err)
+		t.Fatalf(`FindEvidence(lines, "box", cert, now): got %v, error %v; want 1 entry, e[0].Kind = %v and no error`, e, err, EvidenceAuthority)
 	}
 	for what, c := range map[string]struct {
 		name string
 		now  time.Time
 	}{"another host": {"other", now}, "expired": {"box", now.Add(2 * time.Hour)}} {
 		if e, err := FindEvidence(lines, c.name, cert, c.now); err != nil || len(e) != 0 {
-			t.Errorf("%s: %v %v", what, e, err)
+			t.Errorf("%s: FindEvidence: got %v, error %v; want nothing and no error", what, e, err)
 		}
 	}
 	if o := AlgorithmsWithoutPin(nil, lines); o[0] != ssh.CertAlgoED25519v01 {
-		t.Error(o)
+		t.Errorf("AlgorithmsWithoutPin: got %v, want o[0] = %v", o, ssh.CertAlgoED25519v01)
 	}
 	for _, line := range []string{"@revoked * " + auth(host), "@revoked * " + auth(ca)} {
 		_, err := FindEvidence(linesFor(t, knownFile(t, line), "box"), "box", cert, now)
 		if f := fault.Of(err); f == nil || f.Exit != fault.HostKey {
-			t.Errorf("%s: %v", line, err)
+			t.Errorf("%s: FindEvidence: got %v, want a fault with exit fault.HostKey", line, err)
 		}
 	}
 }
@@ -172,7 +172,7 @@ func TestKnownHostsFileThatCannotBeReadIsAnError(t *testing.T) { // R2
 		"no revoked key":        knownFile(t, "@revoked box,other"),
 	} {
 		if lines, err := ReadKnownHosts([]string{file}, "box"); fault.Of(err) == nil || fault.Of(err).Exit != fault.HostKey || !strings.Contains(err.Error(), file) {
-			t.Errorf("%s: %v, %v", what, lines, err)
+			t.Errorf("%s: ReadKnownHosts: got lines %v, error %v; want a host key fault that names the file", what, lines, err)
 		}
 	}
 	others := knownFile(t, "@revoked other "+auth(host)[:50], "@revoked * ssh-moon AAAA")
@@ -188,10 +188,10 @@ func TestAlgorithmsPreferKnownKeyTypes(t *testing.T) {
 	k, _ := newKey(t)
 	o := AlgorithmsWithoutPin(nil, []Line{{Key: k}})
 	if o[0] != ssh.KeyAlgoED25519 || !slices.Contains(o, ssh.KeyAlgoRSASHA512) || slices.Contains(o, ssh.KeyAlgoRSA) {
-		t.Error(o)
+		t.Errorf("AlgorithmsWithoutPin: got %v, want ssh-ed25519 first, and RSA only with SHA-2", o)
 	}
 	if o := AlgorithmsWithoutPin([]string{"x"}, nil); !slices.Equal(o, []string{"x"}) {
-		t.Error(o)
+		t.Errorf(`AlgorithmsWithoutPin: got %v, want ["x"]`, o)
 	}
 }
 
@@ -199,7 +199,7 @@ func TestCheckFingerprintRefusesOtherFormats(t *testing.T) {
 	k, _ := newKey(t)
 	fp := ssh.FingerprintSHA256(k)
 	if CheckFingerprint(fp) != nil || CheckFingerprint(fp+"=") != nil || !SameFingerprint(fp+"=", k) {
-		t.Error(fp)
+		t.Errorf("fingerprint: got %v, want it accepted with and without padding", fp)
 	}
 	for _, bad := range []string{"", "MD5:aa", "SHA256:", "SHA256:abc", fp[7:], fp + "x"} {
 		if CheckFingerprint(bad) == nil {
@@ -234,7 +234,7 @@ func TestPrincipalWithWildcard(t *testing.T) {
 	}
 	for name, want := range map[string]bool{"a.example.org": true, "[a.example.org]:2222": true, "example.org": false, "a.example.org.test": false} {
 		if err := checkHostCert(cert, name, time.Now()); (err == nil) != want {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("%s: checkHostCert: got %v, want success only for a matching principal", name, err)
 		}
 	}
 }

@@ -102,7 +102,7 @@ func TestLineWithoutPortIsEvidenceForSameKey(t *testing.T) {
 	for line, want := range map[string]int{"box " + auth(a): 1, "box " + auth(b): 0, "@cert-authority box " + auth(a): 0} {
 		e, err := FindEvidence(linesFor(t, knownFile(t, line), "[box]:2222"), "[box]:2222", a, time.Now())
 		if err != nil || len(e) != want {
-			t.Errorf("%s: %v, %v", line, e, err)
+			t.Errorf("%s: FindEvidence: got %v, error %v; want len(e) = %v and no error", line, e, err, want)
 		}
 	}
 	if _, err := FindEvidence(linesFor(t, knownFile(t, "@revoked box "+auth(a)), "[box]:2222"), "[box]:2222", a, time.Now()); err == nil {
@@ -127,7 +127,7 @@ func TestFingerprintAppliesToNamedHost(t *testing.T) { // R2
 		}
 		err = CheckHops(f, [][]string{jump.Names, target.Names})
 		if (err == nil) != (want[0] || want[1]) {
-			t.Errorf("%s: %v", arg, err)
+			t.Errorf("%s: CheckHops: got %v, want success only if the fingerprint matches a hop", arg, err)
 		}
 	}
 	for _, bad := range []string{"bastion=", "bastion", "=" + fp, "bastion=MD5:aa"} {
@@ -136,6 +136,6 @@ func TestFingerprintAppliesToNamedHost(t *testing.T) { // R2
 		}
 	}
 	if want := fmt.Sprintf("--fingerprint bastion=%s", Describe(k)[len("ssh-ed25519 "):]); jump.Flag() != want {
-		t.Error(jump.Flag())
+		t.Errorf("got %v, want %v", jump.Flag(), want)
 	}
 }

@@ -30,7 +30,7 @@ func TestOldSSHVersionsAreSupported(t *testing.T) {
 	}
 	_, home := account()
 	if len(c.UserKnownHostsFiles) != 1 || c.UserKnownHostsFiles[0] != home+"/.ssh/kh_u" || c.IdentityAgent != home+"/a_u" {
-		t.Errorf("%q, %q", c.UserKnownHostsFiles, c.IdentityAgent)
+		t.Errorf("Resolve: got UserKnownHostsFiles %q, IdentityAgent %q; want both paths expanded", c.UserKnownHostsFiles, c.IdentityAgent)
 	}
 }
 
@@ -63,7 +63,7 @@ func TestWarningsAreShownWithCachedAnswers(t *testing.T) {
 	for i := range 2 {
 		c := w.ask("box", Flags{Identities: []string{"/is/not/there"}})
 		if cached(c) != (i == 1) || len(c.Warnings()) != 1 || !strings.Contains(c.Warnings()[0], "/is/not/there") || len(c.MissingIdentities) != 1 {
-			t.Error(c.Origin(), c.Warnings())
+			t.Errorf("ask: got %v, %v; want one warning about the missing identity, cached on the second call", c.Origin(), c.Warnings())
 		}
 	}
 }
@@ -100,7 +100,7 @@ func TestAbsoluteChangesOnlyRelativeNames(t *testing.T) {
 	a := f.Absolute()
 	want := strings.Join([]string{dir + "/k", "/abs", "~/k", "%d/k", "${X}/k", "none"}, " ")
 	if a.ConfigFile != dir+"/c" || strings.Join(a.Identities, " ") != want || a.Jump != "j" || f.Identities[0] != "k" {
-		t.Errorf("%+v", a)
+		t.Errorf("Absolute: got %+v, want absolute file names, with the jump host and the original unchanged", a)
 	}
 	for _, name := range []string{"", "none", "NONE"} {
 		if got := (Flags{ConfigFile: name}).Absolute().ConfigFile; got != name {
@@ -112,7 +112,7 @@ func TestAbsoluteChangesOnlyRelativeNames(t *testing.T) {
 func TestFlagsOfRefusesInvalidFlags(t *testing.T) {
 	for _, args := range [][]string{{"-p", "x"}, {"-p", "0"}, {"-p"}, {"-Z", "x"}, {"host"}} {
 		if f, err := FlagsOf(args); err == nil {
-			t.Errorf("%q: %+v", args, f)
+			t.Errorf("%q: FlagsOf: got %+v, want an error", args, f)
 		}
 	}
 }
@@ -123,12 +123,12 @@ func TestAddressNeedsNoSSH(t *testing.T) {
 	for dest, want := range map[string]string{"192.0.2.1": "192.0.2.1:22", "[2001:db8::1]:2200": "[2001:db8::1]:2200"} {
 		c, err := r.Resolve(t.Context(), dest, Flags{})
 		if err != nil || !strings.HasSuffix(c.String(), "@"+want) {
-			t.Errorf("%s: %v, %v", dest, c, err)
+			t.Errorf("%s: Resolve: got %v, error %v; want the address as given", dest, c, err)
 		}
 	}
 	for _, f := range []Flags{{Jump: "x"}, {ConfigFile: "x"}, {Options: []string{"Port=1"}}} {
 		if _, err := r.Resolve(t.Context(), "u@192.0.2.1", f); !errors.Is(err, errNoSSH) {
-			t.Errorf("%+v: %v", f, err)
+			t.Errorf(`%+v: Resolve("u@192.0.2.1", f): got %v, want errNoSSH`, f, err)
 		}
 	}
 }

@@ -135,7 +135,7 @@ func TestFileModeRefusedBySSHIsNotCached(t *testing.T) {
 	}
 	_, err := w.r.Inspect(t.Context(), "box", Flags{ConfigFile: filepath.Join(w.home, "config")})
 	if err == nil || !strings.Contains(err.Error(), "Bad owner or permissions") {
-		t.Fatal(err)
+		t.Fatalf(`Inspect: got %v, want an error containing "Bad owner or permissions"`, err)
 	}
 }
 
@@ -150,7 +150,7 @@ func TestCacheDependsOnArgumentsAndEnvironment(t *testing.T) {
 		}
 	}
 	if c := w.ask("other", Flags{}); cached(c) || c.HostName != "other" {
-		t.Error(c.Origin())
+		t.Errorf("ask: got %v, want an uncached answer for the other host", c.Origin())
 	}
 	w.keep("box", Flags{})
 	elsewhere := t.TempDir()
@@ -208,7 +208,7 @@ func TestRecentlyChangedFileIsNotCached(t *testing.T) {
 	w.r.Cache.now = func() time.Time { return written.ModTime().Add(time.Second) }
 	for range 2 {
 		if c := w.ask("box", Flags{}); cached(c) || !strings.Contains(c.Origin(), "a moment ago") {
-			t.Error(c.Origin())
+			t.Errorf("ask: got %q, want an uncached answer because of the recent change", c.Origin())
 		}
 	}
 }
@@ -224,12 +224,12 @@ func TestFileChangedWhileSSHRanIsNotCached(t *testing.T) {
 	read := func() *inputs { return w.r.readInputs(ssh, "box", f) }
 	before := read()
 	if before.key == "" {
-		t.Fatal(before.why)
+		t.Fatalf("read: got %v, want non-empty before.key", before.why)
 	}
 	a := &answer{dump: parseDump("hostname box\ncanonicalizehostname false\n")}
 	good := trace{read: []string{f.ConfigFile}, missing: []string{"~/.ssh/later"}, skipped: 1}
 	if why := w.r.keep(before, read(), &good, a, ""); why != "" {
-		t.Fatal(why)
+		t.Fatalf(`keep: got %q, want ""`, why)
 	}
 	was, err := os.ReadFile(f.ConfigFile)
 	if err != nil {
@@ -238,7 +238,7 @@ func TestFileChangedWhileSSHRanIsNotCached(t *testing.T) {
 	w.write("config", "User v\n")
 	w.write("config", string(was)) // restore the content, so that only the timestamps reveal the change
 	if why := w.r.keep(before, read(), &good, a, ""); !strings.Contains(why, "changed while ssh ran") {
-		t.Error(why)
+		t.Errorf(`keep: got %q, want text containing "changed while ssh ran"`, why)
 	}
 	for what, change := range map[string]func(*trace){
 		"ssh read another file":              func(t *trace) { t.read = append(t.read, ssh) },
@@ -267,7 +267,7 @@ func TestPipeIsNotOpened(t *testing.T) {
 	}
 	v := w.r.readInputs(mustSSH(t), "box", Flags{ConfigFile: pipe})
 	if v.key != "" || !strings.Contains(v.why, "not a regular file") {
-		t.Error(v.why)
+		t.Errorf(`readInputs: got %q, want empty v.key and text containing "not a regular file"`, v.why)
 	}
 }
 
@@ -291,7 +291,7 @@ func TestScriptNamedSSHIsNotCached(t *testing.T) {
 	t.Setenv("PATH", bin+":"+os.Getenv("PATH"))
 	for range 2 {
 		if c := w.ask("box", Flags{}); cached(c) || !strings.Contains(c.Origin(), "script") {
-			t.Error(c.Origin())
+			t.Errorf("ask: got %q, want an uncached answer because ssh is a script", c.Origin())
 		}
 	}
 }
@@ -307,7 +307,7 @@ func TestInvalidCacheFilesAreIgnored(t *testing.T) {
 		t.Fatal(err)
 	}
 	if got, ok := c.get("k"); !ok || got != "user u\n" {
-		t.Fatal(got, ok)
+		t.Fatalf(`get("k"): got %q, %v; want ok = true and "user u\n"`, got, ok)
 	}
 	for n := range whole {
 		if err := os.WriteFile(path, whole[:n], 0o600); err != nil {
@@ -362,11 +362,11 @@ func TestCacheIsPrivateAndLimited(t *testing.T) {
 	}
 	entries, err := os.ReadDir(c.dir)
 	if err != nil || len(entries) > c.limit || len(entries) < c.limit/2 {
-		t.Fatal(len(entries), err)
+		t.Fatalf("cache entries: got %v, error %v; want between half the limit and the limit", len(entries), err)
 	}
 	for _, e := range entries {
 		if st, err := e.Info(); err != nil || st.Mode().Perm() != 0o600 {
-			t.Fatal(e.Name(), st.Mode(), err)
+			t.Fatalf("Info: got %v, mode %v, error %v; want mode 0600 and no error", e.Name(), st.Mode(), err)
 		}
 	}
 	if _, err := os.Stat(left); !errors.Is(err, fs.ErrNotExist) {
@@ -404,7 +404,7 @@ func TestResolveWithoutWritableCache(t *testing.T) {
 	w.r.Cache.now = func() time.Time { return time.Now().Add(time.Minute) }
 	for range 2 {
 		if c := w.ask("box", Flags{}); c.User != "u" || !strings.Contains(c.Origin(), "cannot write the cache") {
-			t.Error(c.User, c.Origin())
+			t.Errorf("ask: got User %q, %q; want user u and a note that the cache is not writable", c.User, c.Origin())
 		}
 	}
 }

@@ -188,7 +188,7 @@ func TestCasesAgreeWithSSH(t *testing.T) {
 	needSSH(t)
 	files, err := filepath.Glob("testdata/cases/*.txtar")
 	if err != nil || len(files) < 100 {
-		t.Fatal(len(files), err)
+		t.Fatalf("finding cases: got %v, error %v; want at least 100", len(files), err)
 	}
 	for i, f := range files {
 		if files[i], err = filepath.Abs(f); err != nil {

@@ -46,7 +46,7 @@ func TestChainResolvesEachHop(t *testing.T) {
 		if err != nil || hops(got) != c.want {
 			t.Errorf("%s: %v, want %s", what, err, c.want)
 			if err == nil {
-				t.Error(hops(got))
+				t.Errorf("got %v, want an error", hops(got))
 			}
 		}
 	}
@@ -102,9 +102,9 @@ func TestJumpLoopIsRefused(t *testing.T) {
 	} {
 		c, err := chainOf(t, config, "a")
 		if err == nil {
-			t.Errorf("%s: %s", what, hops(c))
+			t.Errorf(`%s: chainOf(config, "a"): got %s, want an error`, what, hops(c))
 		} else if f := fault.Of(err); !strings.Contains(f.Msg, "twice") && !strings.Contains(f.Msg, "loop") {
-			t.Errorf("%s: %v", what, err)
+			t.Errorf("%s: jump loop: got %v, want an error that names the loop", what, err)
 		}
 	}
 }
@@ -113,9 +113,9 @@ func TestFirstReturnsNearestHop(t *testing.T) {
 	needSSH(t)
 	c, err := chainOf(t, "Host *\n  User me\nHost box\n  ProxyJump gate\nHost gate\n  ProxyCommand relay %h %p\n", "box")
 	if err != nil || c.First().Alias != "gate" || c.First().ProxyCommand != "relay gate 22" || c.Target.ProxyCommand != "" {
-		t.Fatal(c, err)
+		t.Fatalf("chainOf: got %+v, error %v; want gate as the first hop, and a proxy command only there", c, err)
 	}
 	if c, err = chainOf(t, "Host *\n  User me\n", "box"); err != nil || c.First() != c.Target {
-		t.Fatal(c, err)
+		t.Fatalf("chainOf: got %+v, error %v; want the target as the first hop", c, err)
 	}
 }

@@ -105,7 +105,7 @@ func TestConfigFieldsHaveValuesOfSSH(t *testing.T) {
 		"NoPubkeyAuthentication":   !c.NoPubkeyAuthentication,
 	} {
 		if !got {
-			t.Errorf("%s: %+v", what, c)
+			t.Errorf("%s: got %+v, want true", what, c)
 		}
 	}
 }
@@ -127,7 +127,7 @@ func TestTimeOfRekeyLimitIsListedAsIgnored(t *testing.T) {
 	for value, want := range map[string]int{"1024 0": 0, "1024 3600": 1} {
 		c := &Config{dump: parseDump("rekeylimit " + value + "\n")}
 		if got := c.NotHonoured(); len(got) != want {
-			t.Errorf("%s: %v", value, got)
+			t.Errorf("%s: NotHonoured: got %v, want len(got) = %v", value, got, want)
 		}
 	}
 }

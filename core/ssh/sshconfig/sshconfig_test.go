@@ -30,7 +30,7 @@ func TestParseDestinationRefusesUnsafeInput(t *testing.T) {
 	} {
 		got, err := ParseDestination(in)
 		if err != nil || got != want {
-			t.Errorf("%s: %+v, %v", in, got, err)
+			t.Errorf("%s: ParseDestination: got %+v, error %v; want %v and no error", in, got, err, want)
 		}
 	}
 	for _, in := range []string{"", "-oProxyCommand=x", "a b", "a:0", "a:x", "a:70000", "@a", "u@", "[::1", "[::1]x", "ssh://u:p@a", "ssh://", "a;b", "$(x)", "-l@a", "a\nb"} {
@@ -91,17 +91,17 @@ Host jumpy
 		UserKnownHostsFiles: []string{home + "/kh", "/x/kh2"}, AddressFamily: "any", TCPKeepAlive: true,
 		ConnectTimeout: 7 * time.Second, ServerAliveCountMax: 3, RequiredRSASize: c.RequiredRSASize}
 	if d := cmp.Diff(want, c, cmpopts.IgnoreUnexported(Config{})); d != "" {
-		t.Error(d)
+		t.Errorf(`Diff: got %q, want ""`, d)
 	}
 	if c.HostKeyName() != "prod-key" || c.String() != "deploy@10.9.8.7:2200" {
-		t.Error(c.HostKeyName(), c.String())
+		t.Errorf("host key name and address: got %q, %q; want prod-key and deploy@10.9.8.7:2200", c.HostKeyName(), c.String())
 	}
 	c, err = resolver(dir).Resolve(t.Context(), "dana@jumpy:2222", Flags{ConfigFile: file})
 	if err != nil || c.ProxyJump != "bastion" || c.Port != 2222 || c.User != "dana" || c.IdentityFileSet || c.IdentityAgent != "/run/agent.sock" {
-		t.Errorf("%+v, %v", c, err)
+		t.Errorf("Resolve: got %+v, error %v; want dana on port 2222 through bastion, with the configured agent", c, err)
 	}
 	if c.HostKeyName() != "[jumpy]:2222" {
-		t.Error(c.HostKeyName())
+		t.Errorf(`Resolve: got %q, want "[jumpy]:2222"`, c.HostKeyName())
 	}
 	bad := filepath.Join(dir, "bad")
 	if err := os.WriteFile(bad, []byte("Nonsense yes\n"), 0o600); err != nil {
@@ -117,10 +117,10 @@ func TestPlainDestinationNeedsNoSSH(t *testing.T) {
 	r := resolver("/home/x")
 	c, err := r.Resolve(context.Background(), "dana@10.0.0.1:2222", Flags{})
 	if err != nil || c.Port != 2222 || len(c.IdentityFiles) == 0 {
-		t.Fatal(c, err)
+		t.Fatalf("Resolve: got %+v, error %v; want port 2222 and the default identity files", c, err)
 	}
 	if _, err := r.Resolve(context.Background(), "prod", Flags{}); !errors.Is(err, errNoSSH) {
-		t.Fatal(err)
+		t.Fatalf("Resolve: got %v, want errNoSSH", err)
 	}
 }
 
@@ -140,6 +140,6 @@ func TestFlagsRoundTrip(t *testing.T) {
 	f := Flags{ConfigFile: "c", Identities: []string{"a", "b"}, Jump: "j", Port: 5, User: "u", Options: []string{"X=y"}}
 	back, err := FlagsOf(f.Args())
 	if err != nil || cmp.Diff(f, back) != "" {
-		t.Fatal(back, err)
+		t.Fatalf("FlagsOf: got back %v, error %v; want the same flags after a round trip", back, err)
 	}
 }

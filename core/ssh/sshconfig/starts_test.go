@@ -87,7 +87,7 @@ func TestPersonDecidesEnvironmentAndDirectory(t *testing.T) {
 			t.Fatal(err)
 		}
 		if c.IdentityAgent != place+"/box" || c.IdentityFiles[0] != place+"/key" {
-			t.Errorf("%s: %+v", place, c)
+			t.Errorf("%s: Resolve: got %+v, want the agent and key in the user's directory", place, c)
 		}
 		return c
 	}

@@ -37,11 +37,11 @@ func TestTokensAreExpanded(t *testing.T) {
 func TestProxyCommandSupportsFewTokens(t *testing.T) {
 	p := testExpander()
 	if got, err := p.command("relay %h:%p %r %n %k %% ${HOME}"); err != nil || got != "relay h.example:2001 u box box % ${HOME}" {
-		t.Error(got, err)
+		t.Errorf(`command: got %q, error %v; want "relay h.example:2001 u box box %% ${HOME}" and no error`, got, err)
 	}
 	for _, in := range []string{"%u", "%d", "%C", "%i", "%l", "%j"} {
 		if got, err := p.command(in); err == nil {
-			t.Errorf("%s: %q", in, got)
+			t.Errorf("%s: command(in): got %q, want an error", in, got)
 		}
 	}
 	for _, bad := range []string{"a;b", "$(x)", "a b", "`x`", "-oX", "a'b", "x\n", `x\`} {
@@ -71,7 +71,7 @@ func TestIdentityAgentIsExpanded(t *testing.T) {
 		t.Error("a value that ssh had expanded was expanded again:", got, err)
 	}
 	if got, err := p.agent("$a-b", false); err == nil {
-		t.Error(got)
+		t.Errorf(`agent("$a-b", false): got %v, want an error`, got)
 	}
 }
 
@@ -85,10 +85,10 @@ func TestJumpTokenByVersionOfSSH(t *testing.T) {
 	p.jumpToken = false
 	without, err := p.file("%C")
 	if err != nil || with == without {
-		t.Fatal(with, without, err)
+		t.Fatalf(`file("%%C"): got with %v, error %v; want with other than %v and no error`, with, err, without)
 	}
 	if _, err := p.file("%j"); err == nil || !strings.Contains(err.Error(), "9.6") {
-		t.Error(err)
+		t.Errorf(`file("%%j"): got %v, want an error containing "9.6"`, err)
 	}
 	p.jump = ""
 	if got := p.hash(true); got != without {
@@ -110,7 +110,7 @@ func TestTokenSupportByVersionOfSSH(t *testing.T) {
 	} {
 		d := parseDefaults(c.text)
 		if d.expands != c.expands || d.jumpToken != c.jumping || d.dump.has("proxyjump") || d.dump.has("controlpath") || d.dump.has("identityagent") {
-			t.Errorf("%s: %+v", what, d)
+			t.Errorf("%s: parseDefaults(c.text): got %+v, want this version's token support and none of the probe's settings", what, d)
 		}
 	}
 }
@@ -212,7 +212,7 @@ func FuzzDump(f *testing.F) {
 			return
 		}
 		if c.Port < 1 || c.Port > 65535 || c.HostName == "" || c.User == "" || c.ConnectTimeout < 0 {
-			t.Fatalf("%+v", c)
+			t.Fatalf("configOf: got %+v, want a valid port, host, user and timeout", c)
 		}
 		c.Document()
 		c.NotHonoured()
@@ -227,7 +227,7 @@ func FuzzDefaults(f *testing.F) {
 	f.Fuzz(func(t *testing.T, text string) {
 		d := parseDefaults(text)
 		if h := homeOf(d.dump.one("userknownhostsfile")); h != "" && !strings.HasPrefix(h, "/") {
-			t.Fatal(h)
+			t.Fatalf("homeOf: got %q, want nothing or an absolute path", h)
 		}
 		parseTrace(text)
 	})

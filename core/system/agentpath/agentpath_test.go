@@ -14,14 +14,14 @@ func TestResolveNeedsMachineIDOnDarwin(t *testing.T) {
 	}
 	f.OS, f.MachineID = "linux", ""
 	if d, err := Resolve(f); err != nil || d.Data != "/Users/dana/.local/share/fleet-agent/local" {
-		t.Error(d, err)
+		t.Errorf(`Resolve: got %+v, error %v; want Data = "/Users/dana/.local/share/fleet-agent/local" and no error`, d, err)
 	}
 }
 
 func TestResolveUsesNoRunOnDarwin(t *testing.T) {
 	for os, want := range map[string]string{"darwin": "/var/lib/fleet-agent/dana/run", "linux": "/run/fleet-agent/dana"} {
 		if d, err := Resolve(Facts{Scope: System, OS: os, Account: "dana", UID: 501}); err != nil || d.Runtime != want {
-			t.Errorf("%s: %s, %v", os, d.Runtime, err)
+			t.Errorf("%s: Resolve: got Runtime %s, error %v; want Runtime = %v and no error", os, d.Runtime, err, want)
 		}
 	}
 }

@@ -13,7 +13,7 @@ func TestSocketDirIsPrivate(t *testing.T) {
 		t.Fatal(err)
 	}
 	if got := SocketDir(getenv, os.Getuid()); got != run+"/fleet" {
-		t.Error(got)
+		t.Errorf("SocketDir: got %v, want fleet in the runtime directory", got)
 	}
 	if err := os.Chmod(run, 0o755); err != nil {
 		t.Fatal(err)

@@ -20,10 +20,10 @@ func TestWriteFileIgnoresUmask(t *testing.T) { // R1
 		}
 		st, err := os.Stat(p)
 		if err != nil || st.Mode().Perm() != 0o600 {
-			t.Fatal(st.Mode(), err)
+			t.Fatalf("os.Stat(p): got mode %v, error %v; want mode 0600 and no error", st.Mode(), err)
 		}
 		if b, err := ReadPrivate(p, 10); err != nil || string(b) != content {
-			t.Fatal(string(b), err)
+			t.Fatalf("ReadPrivate(p, 10): got %q, error %v; want the written content", string(b), err)
 		}
 	}
 	if e, _ := os.ReadDir(filepath.Dir(p)); len(e) != 1 {
@@ -84,7 +84,7 @@ func TestSweepRemovesOnlyTemporaries(t *testing.T) {
 		t.Fatal(err)
 	}
 	if e, _ := os.ReadDir(dir); len(e) != 1 || e[0].Name() != "keep" {
-		t.Fatal(e)
+		t.Fatalf("after the sweep: got %v, want only the file keep", e)
 	}
 }
 

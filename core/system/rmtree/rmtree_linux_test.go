@@ -31,7 +31,7 @@ func runInside(t *testing.T) bool {
 		GidMappings: []syscall.SysProcIDMap{{ContainerID: 1, HostID: os.Getgid(), Size: 1}}}
 	out, err := cmd.CombinedOutput()
 	if failed := new(exec.ExitError); errors.As(err, &failed) {
-		t.Errorf("%v: %s", err, out)
+		t.Errorf("test in the namespace: got error %v, output %s; want a pass", err, out)
 	} else if err != nil {
 		t.Skipf("cannot create a namespace: %v", err)
 	}

@@ -27,7 +27,7 @@ func TestDialPrivateRefusesSocketOfAnotherAccount(t *testing.T) {
 	path := filepath.Join(privateDir(t), "s")
 	l := foreign.Listen(t, path)
 	if c, err := socket.DialPrivate(t.Context(), path); !errors.Is(err, socket.ErrForeign) {
-		t.Fatalf("%v, %v", c, err)
+		t.Fatalf("DialPrivate: got %v, error %v; want socket.ErrForeign", c, err)
 	}
 	c, err := l.Accept()
 	if err != nil {

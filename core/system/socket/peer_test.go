@@ -28,7 +28,7 @@ func TestOwnPeerAcceptsThisAccount(t *testing.T) {
 		t.Fatal(err)
 	}
 	if uid, err := peerUID(c); err != nil || uid != os.Getuid() || !OwnPeer(c) {
-		t.Error(uid, err)
+		t.Errorf("peerUID(c): got uid %v, error %v; want this account's UID", uid, err)
 	}
 	c.Close()
 	if OwnPeer(c) {

@@ -34,7 +34,7 @@ func FuzzLines(f *testing.F) {
 			for len(s) > 0 {
 				n := min(step, len(s))
 				if k, err := w.Write([]byte(s[:n])); k != n || err != nil {
-					t.Fatal(k, err)
+					t.Fatalf("Write: got %v, error %v; want everything written", k, err)
 				}
 				s = s[n:]
 			}
@@ -53,7 +53,7 @@ func FuzzLines(f *testing.F) {
 			t.Errorf("%q became %q in the second pass", got, again)
 		}
 		if strings.ContainsFunc(Line(s), hidden) || Line(Line(s)) != Line(s) {
-			t.Errorf("%q", Line(s))
+			t.Errorf("Line: got %q, want stable text without hidden characters", Line(s))
 		}
 	})
 }

@@ -30,7 +30,7 @@ func TestDecode(t *testing.T) {
 func TestDamagedUTF16IsRefused(t *testing.T) {
 	for _, in := range []string{"\xff\xfea\x00b", "\xff\xfe\x00\xd8", "\xff\xfe\x00\xd8a\x00", "a\x00b\x00c"} {
 		if _, err := io.ReadAll(NewReader(strings.NewReader(in))); !errors.Is(err, ErrEncoding) {
-			t.Errorf("%q: %v", in, err)
+			t.Errorf("%q: io.ReadAll: got %v, want ErrEncoding", in, err)
 		}
 		if Check(string(Decode([]byte(in)))) == nil {
 			t.Errorf("Check accepts %q", in)
@@ -40,7 +40,7 @@ func TestDamagedUTF16IsRefused(t *testing.T) {
 
 func TestReadErrorIsNotLost(t *testing.T) {
 	if _, err := io.ReadAll(NewReader(iotest.TimeoutReader(strings.NewReader("a\n")))); !errors.Is(err, iotest.ErrTimeout) {
-		t.Fatal(err)
+		t.Fatalf("io.ReadAll: got %v, want iotest.ErrTimeout", err)
 	}
 }
 
@@ -49,14 +49,14 @@ func TestLineArrivesWhileInputStaysOpen(t *testing.T) {
 		r, w := io.Pipe()
 		go io.WriteString(w, saved.Forms("token\n")["UTF-16LE"])
 		if line, err := bufio.NewReader(NewReader(r)).ReadString('\n'); line != "token\n" {
-			t.Fatal(line, err)
+			t.Fatalf(`ReadString: got line %q, error %v; want line "token\n"`, line, err)
 		}
 	})
 }
 
 func TestReadFileRefusesEndlessFile(t *testing.T) {
 	if _, err := ReadFile("/dev/zero", 10); err == nil || err.Error() != "/dev/zero is larger than 10 bytes" {
-		t.Fatal(err)
+		t.Fatalf(`ReadFile("/dev/zero", 10): got %v, want an error and error "/dev/zero is larger than 10 bytes"`, err)
 	}
 }
 
@@ -77,7 +77,7 @@ func FuzzDecode(f *testing.F) {
 		for name, form := range saved.Forms(text) {
 			err := iotest.TestReader(NewReader(iotest.OneByteReader(strings.NewReader(form))), []byte(text))
 			if got := string(Decode([]byte(form))); got != text || err != nil {
-				t.Fatalf("%s: %q, %v", name, got, err)
+				t.Fatalf("%s: Decode: got %q, error %v; want %v and no error", name, got, err, text)
 			}
 		}
 	})

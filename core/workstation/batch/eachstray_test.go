@@ -18,7 +18,7 @@ func entryWith(t testing.TB, content string, mode os.FileMode) []byte {
 	written := errors.Join(os.WriteFile(file, []byte(content), mode), os.Chmod(file, mode))
 	archive, err := EachDir(dir).Archive("k1", "secrets")
 	if written != nil || err != nil {
-		t.Fatal(written, err)
+		t.Fatalf(`Archive("k1", "secrets"): got written %v, error %v; want no written and no error`, written, err)
 	}
 	return archive
 }

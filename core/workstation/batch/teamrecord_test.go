@@ -55,7 +55,7 @@ func TestTeamRecordNeedsKeyOfItsTeam(t *testing.T) { // R52
 		"other schema": {otherSchema, false}, "altered": {bytes.Replace(byPresent, []byte(`"true"`), []byte(`"halt"`), 1), false},
 	} {
 		if _, err := parseRecord(teamWith(present, former), c.file); (err == nil) != c.valid {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("%s: parseRecord: got %v, want an error only for an invalid record", name, err)
 		}
 	}
 }

@@ -16,10 +16,10 @@ func TestCacheIsPrivateAndOwned(t *testing.T) {
 	}}
 	dir, err := d.Cache()
 	if err != nil || dir != filepath.Join(home, ".cache", "fleet") {
-		t.Fatal(dir, err)
+		t.Fatalf("Cache: got dir %v, error %v; want ~/.cache/fleet", dir, err)
 	}
 	if st, err := os.Stat(dir); err != nil || st.Mode().Perm() != 0o700 {
-		t.Fatal(st, err)
+		t.Fatalf("os.Stat(dir): got %v, error %v; want mode 0700 and no error", st, err)
 	}
 	if err := os.Chmod(dir, 0o755); err != nil {
 		t.Fatal(err)
@@ -31,9 +31,9 @@ func TestCacheIsPrivateAndOwned(t *testing.T) {
 	home = t.TempDir()
 	d.UID++
 	if dir, err := d.Cache(); err == nil {
-		t.Error(dir)
+		t.Errorf("Cache: got %v, want an error", dir)
 	}
 	if entries, err := os.ReadDir(home); err != nil || len(entries) != 0 {
-		t.Error(entries, err)
+		t.Errorf("os.ReadDir(home): got entries %v, error %v; want no entries and no error", entries, err)
 	}
 }

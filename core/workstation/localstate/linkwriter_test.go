@@ -22,7 +22,7 @@ func TestLinksAreWrittenOnlyIfChanged(t *testing.T) {
 	err := errors.Join(p.Links().Remove(ctx, "1", "2"), os.Link(p.file("links.json"), p.file("before")),
 		p.Links().Remove(ctx, "1"), p.Links().Save(ctx, Link{Machine: "3", Name: "web"}), p.Links().Update(ctx, "4", func(l *Link) { l.Name = "web" }))
 	if links, _ := p.Links().All(); err != nil || len(links) != 98 {
-		t.Fatal(len(links), err)
+		t.Fatalf("All: got %v, error %v; want 98 links and no error", len(links), err)
 	}
 	before, _ := os.Stat(p.file("before"))
 	if after, _ := os.Stat(p.file("links.json")); !os.SameFile(before, after) {

@@ -16,14 +16,14 @@ func TestAddressIsKeptAfterPlaneMoves(t *testing.T) {
 	id := wire.NewMachineID()
 	want := Address{Name: "laptop", Value: "aa.age1", Version: "2.0.0"}
 	if a, err := p.Machines().Address(id); err != nil || a != (Address{}) {
-		t.Fatalf("%+v, %v", a, err)
+		t.Fatalf("Address: got %+v, error %v; want no address", a, err)
 	}
 	if err := p.Machines().KeepAddress(id, want); err != nil {
 		t.Fatal(err)
 	}
 	st, err := os.Stat(filepath.Join(p.dir, addressDir, id))
 	if err != nil || st.Mode().Perm() != 0o600 {
-		t.Error(st, err)
+		t.Errorf("os.Stat: got %v, error %v; want mode 0600 and no error", st, err)
 	}
 	if err := p.Machines().KeepAddress("../session", want); err == nil {
 		t.Error("a path is accepted as a machine ID")
@@ -35,7 +35,7 @@ func TestAddressIsKeptAfterPlaneMoves(t *testing.T) {
 		t.Fatal(err)
 	}
 	if a, err := p.Machines().Address(id); err != nil || a != want {
-		t.Errorf("%+v, %v", a, err)
+		t.Errorf("Address: got %+v, error %v; want the stored address", a, err)
 	}
 }
 

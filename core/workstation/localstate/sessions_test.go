@@ -10,7 +10,7 @@ func FuzzParseSessions(f *testing.F) {
 	f.Fuzz(func(t *testing.T, text string) {
 		for _, s := range parseSessions(text, "") {
 			if s.token.Empty() || strings.ContainsAny(s.token.Reveal()+s.expires, "\n") {
-				t.Errorf("%q, %q", s.token.Reveal(), s.expires)
+				t.Errorf("parsed session: got %q, s.expires %q; want a token and no newlines", s.token.Reveal(), s.expires)
 			}
 		}
 	})

@@ -18,7 +18,7 @@ func TestUnknownKeyIsError(t *testing.T) {
 		return ""
 	}}
 	if m, err := LoadSettings(d); err != nil || len(m) != 0 {
-		t.Fatal(m, err)
+		t.Fatalf("LoadSettings: got %v, error %v; want nothing and no error", m, err)
 	}
 	path := filepath.Join(home, ".config/fleet/config.toml")
 	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
@@ -41,7 +41,7 @@ func TestUnknownKeyIsError(t *testing.T) {
 		}
 		m, err := LoadSettings(d)
 		if want == nil && (err == nil || fault.Of(err).Exit != fault.Usage) || want != nil && (err != nil || !maps.Equal(m, want)) {
-			t.Errorf("%q: %v, %v", text, m, err)
+			t.Errorf("%q: LoadSettings: got %v, error %v; want the settings of this case, or a usage error", text, m, err)
 		}
 	}
 }

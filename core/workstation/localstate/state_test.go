@@ -38,14 +38,14 @@ func TestSessionIsPrivateAndExpires(t *testing.T) {
 	p := login(t, d, "https://a.example", time.Now().Add(time.Hour))
 	st, err := os.Stat(p.file("session"))
 	if err != nil || st.Mode().Perm() != 0o600 {
-		t.Fatal(st, err)
+		t.Fatalf("os.Stat: got %v, error %v; want mode 0600 and no error", st, err)
 	}
 	p, err = d.OpenPlane("")
 	if err != nil || p.URL() != "https://a.example" {
-		t.Fatal(p, err)
+		t.Fatalf(`OpenPlane(""): got %+v, error %v; want https://a.example`, p, err)
 	}
 	if tok, err := p.Login().Session(); err != nil || tok.Reveal() != "fs_abc" {
-		t.Fatal(err)
+		t.Fatalf("Session: got %v, want the stored token", err)
 	}
 	p = login(t, d, "https://a.example", time.Now().Add(-time.Second))
 	if _, err := p.Login().Session(); fault.Of(err).Exit != fault.NeedPerson {
@@ -56,7 +56,7 @@ func TestSessionIsPrivateAndExpires(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, err := p.Login().Session(); fault.Of(err).Exit != fault.NeedPerson {
-		t.Fatal(err)
+		t.Fatalf("Session: got %v, want exit fault.NeedPerson", err)
 	}
 	if err := os.Chmod(filepath.Join(p.dir, "plane.json"), 0o644); err != nil {
 		t.Fatal(err)
@@ -74,11 +74,11 @@ func TestStateIsPerPlane(t *testing.T) {
 	}
 	b := login(t, d, "https://b.example:8443", time.Now().Add(time.Hour))
 	if l, err := b.Links().All(); err != nil || len(l) != 0 {
-		t.Fatal(l, err)
+		t.Fatalf("All: got %v, error %v; want nothing and no error", l, err)
 	}
 	if p, err := d.OpenPlane("HTTPS://A.example:443/"); err == nil {
 		if l, _ := p.Links().All(); len(l) != 1 {
-			t.Fatal(l)
+			t.Fatalf("All: got %v, want 1 entry", l)
 		}
 	} else {
 		t.Fatal(err)
@@ -104,10 +104,10 @@ func TestLoginAtNewURLKeepsLinksAndURLs(t *testing.T) { // R26
 		}
 	}
 	if l, err := p.Links().All(); err != nil || len(l) != 1 || l[0].Machine != "m_a" {
-		t.Errorf("%v, %v", l, err)
+		t.Errorf(`All: got %v, error %v; want 1 entry, l[0].Machine = "m_a" and no error`, l, err)
 	}
 	if u, err := p.URLs(); err != nil || !slices.Equal(u.Known, []string{"https://b.example", "https://a.example"}) {
-		t.Errorf("%v, %v", u.Known, err)
+		t.Errorf(`URLs: got Known %v, error %v; want Known ["https://b.example" "https://a.example"] and no error`, u.Known, err)
 	}
 }
 
@@ -124,7 +124,7 @@ func TestConcurrentLinkUpdatesLoseNone(t *testing.T) {
 	}
 	wg.Wait()
 	if l, err := p.Links().All(); err != nil || len(l) != 20 {
-		t.Fatal(len(l), err)
+		t.Fatalf("All: got %v, error %v; want 20 entries and no error", len(l), err)
 	}
 }
 
@@ -150,7 +150,7 @@ func TestLinkReplacesLinkToSameDirectory(t *testing.T) {
 		ids = append(ids, l.Machine)
 	}
 	if slices.Sort(ids); err != nil || !slices.Equal(ids, []string{"m_account", "m_new", "m_port", "m_without"}) {
-		t.Error(ids, err)
+		t.Errorf(`got ids %v, error %v; want ids ["m_account" "m_new" "m_port" "m_without"] and no error`, ids, err)
 	}
 }
 
@@ -200,7 +200,7 @@ func TestDirsRefuseSymlinksAndOpenModes(t *testing.T) {
 func TestNormalURLRefusesOtherURLs(t *testing.T) {
 	for in, want := range map[string]string{"https://A.b:443/": "https://a.b", "https://10.0.0.1:8443": "https://10.0.0.1:8443", "https://[::1]:8443": "https://[::1]:8443"} {
 		if got, err := NormalURL(in); err != nil || got != want {
-			t.Errorf("%s: %s, %v", in, got, err)
+			t.Errorf("%s: NormalURL: got %s, error %v; want %v and no error", in, got, err, want)
 		}
 	}
 	for _, in := range []string{"", "http://a", "a.b", "https://u:p@a", "https://a/x", "https://a?x=1", "https://"} {

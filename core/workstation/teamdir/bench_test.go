@@ -21,7 +21,7 @@ func BenchmarkReadAfterPull(b *testing.B) {
 			for b.Loop() {
 				got, err := Read(dana.dir, previous)
 				if err != nil || len(got.Machines) < 1000 {
-					b.Fatal(err)
+					b.Fatalf("Read: got %v, want at least 1000 machines", err)
 				}
 			}
 		})

@@ -180,7 +180,7 @@ func TestFileGetsOnlyStepLines(t *testing.T) {
 	var b bytes.Buffer
 	playSteps(&progress{w: command.NewText(&b)}, func(string) {})
 	if b.String() != stepLines {
-		t.Errorf("%q", b.String())
+		t.Errorf("got %q, want %q", b.String(), stepLines)
 	}
 	playSteps(&progress{w: command.NewText(io.Discard), terminal: true, quiet: true}, func(string) {})
 }

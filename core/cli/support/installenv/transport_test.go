@@ -22,7 +22,7 @@ func TestDirectConnectionStartsNoPlugin(t *testing.T) {
 	at := l.Addr().(*net.TCPAddr)
 	conn, detached, err := tr.Dial(t.Context(), sdk.Target{Hop: sdk.Hop{Host: at.IP.String(), Port: at.Port}})
 	if err != nil || !detached {
-		t.Fatal(err, detached)
+		t.Fatalf("Dial: got error %v, detached %v; want detached = true and no error", err, detached)
 	}
 	conn.Close()
 	if _, err := e.transport(t.Context(), "proxyjump", sdk.NoTransportHost{}); err == nil {

@@ -18,7 +18,7 @@ func TestScriptRunsAsTheEditorShowsIt(t *testing.T) {
 	} {
 		script, err := decodeScript("a.sh", []byte(saved))
 		if err != nil || string(script) != "set -e\nx\n" {
-			t.Errorf("%s: %q, %v", name, script, err)
+			t.Errorf(`%s: decodeScript: got script %q, error %v; want script "set -e\nx\n" and no error`, name, script, err)
 		}
 	}
 }
@@ -27,7 +27,7 @@ func TestScriptWithArchiveKeepsEveryByte(t *testing.T) {
 	saved := []byte("#!/bin/sh\nexit\n\x1f\x8b\x00\r\n\xef\xbb\xbf")
 	script, err := decodeScript("a.sh", saved)
 	if err != nil || !bytes.Equal(script, saved) {
-		t.Errorf("%q, %v", script, err)
+		t.Errorf(`decodeScript("a.sh", saved): got script %q, error %v; want every byte unchanged`, script, err)
 	}
 }
 
@@ -35,7 +35,7 @@ func TestFileWithoutScriptIsRefused(t *testing.T) {
 	for _, saved := range []string{"", "\r\n", "\ufeff", "\xff\xfe", "\x7fELF\x02\x01\x01\x00\x00\n", "\xff\xfea\x00b"} {
 		script, err := decodeScript("a.sh", []byte(saved))
 		if err == nil || fault.Of(err).Exit != fault.Usage {
-			t.Errorf("%q: %q, %v", saved, script, err)
+			t.Errorf("%q: decodeScript: got script %q, error %v; want an error with exit fault.Usage", saved, script, err)
 		}
 	}
 }

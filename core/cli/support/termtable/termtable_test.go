@@ -52,11 +52,11 @@ func FuzzCleanAndFit(f *testing.F) {
 		}
 		got := printable.Fit(s, n)
 		if utf8.RuneCountInString(got) > n || !utf8.ValidString(got) {
-			t.Errorf("%q", got)
+			t.Errorf("Fit: got %q, want valid UTF-8 within the width", got)
 		}
 		for _, r := range got {
 			if unicode.IsControl(r) || unicode.Is(unicode.Cf, r) {
-				t.Errorf("%q", got)
+				t.Errorf("cleaned text: got %q, want no control or format characters", got)
 			}
 		}
 	})

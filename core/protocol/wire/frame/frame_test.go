@@ -26,19 +26,19 @@ func TestReaderReturnsAppendedFrames(t *testing.T) { // R34
 	}
 	var a AttachRequest
 	if err := ParseJSON(next(Attach), &a); err != nil || a.From != 7 || a.Writer != "w1" {
-		t.Fatal(a, err)
+		t.Fatalf(`ParseJSON: got %+v, error %v; want From = 7, Writer = "w1" and no error`, a, err)
 	}
 	if off, data, err := ParseData(next(Stdout)); err != nil || off != 1<<40 || string(data) != "out" {
-		t.Fatal(off, data, err)
+		t.Fatalf(`ParseData: got off %v, data %v, error %v; want "out" at offset 1<<40`, off, data, err)
 	}
 	if off, err := ParseOffset(next(Ack)); err != nil || off != 12 {
-		t.Fatal(off, err)
+		t.Fatalf("ParseOffset: got off %v, error %v; want off 12 and no error", off, err)
 	}
 	if from, to, err := ParseLost(next(Lost)); err != nil || from != 3 || to != 9 {
-		t.Fatal(from, to, err)
+		t.Fatalf("ParseLost: got from %v, %v, error %v; want from 3, to 9 and no error", from, to, err)
 	}
 	if rows, cols, err := ParseResize(next(Resize)); err != nil || rows != 24 || cols != 80 {
-		t.Fatal(rows, cols, err)
+		t.Fatalf("ParseResize: got rows %v, cols %v, error %v; want rows 24, cols 80 and no error", rows, cols, err)
 	}
 	next(Ping)
 	if _, _, err := r.Next(); err != io.EOF {

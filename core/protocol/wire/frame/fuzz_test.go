@@ -21,11 +21,11 @@ func FuzzPayloads(f *testing.F) {
 		var exit ExitStatus
 		for _, err := range []error{dataErr, offsetErr, lostErr, resizeErr, seenErr, ParseJSON(p, &exit)} {
 			if err != nil && !errors.Is(err, ErrMalformed) {
-				t.Errorf("%v", err)
+				t.Errorf("parsing a payload: got %v, want no error or ErrMalformed", err)
 			}
 		}
 		if dataErr == nil && (offset < 0 || len(data) != len(p)-8) || offsetErr == nil && only < 0 || lostErr == nil && (from < 0 || to < from) {
-			t.Errorf("%d %d %d %d", offset, only, from, to)
+			t.Errorf("parsed offsets: got offset %d, only %d, from %d, %d; want none negative or out of order", offset, only, from, to)
 		}
 	})
 }

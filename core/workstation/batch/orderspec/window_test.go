@@ -20,7 +20,7 @@ func TestNotBeforeHasThreeForms(t *testing.T) {
 		var w Work
 		err := window(text, "").Apply(&w, noon)
 		if err != nil || w.NotBefore.Sub(noon) != 10*time.Hour || w.Life != 10*time.Hour+UsualExpiry {
-			t.Errorf("%q: %+v, %v", text, w, err)
+			t.Errorf("%q: Apply: got %+v, error %v; want a start in 10 hours with the usual expiry after it", text, w, err)
 		}
 	}
 }
@@ -36,7 +36,7 @@ func TestImpossibleWindowIsRefused(t *testing.T) {
 	} {
 		f := fault.Of(o.Apply(new(Work), noon))
 		if f == nil || f.Exit != fault.Usage || !strings.Contains(f.Msg+f.Hint, want) {
-			t.Errorf("%+v: %v", o, f)
+			t.Errorf("%+v: Apply: got %v, want a fault with exit fault.Usage and f.Msg + f.Hint containing %q", o, f, want)
 		}
 	}
 }
@@ -46,7 +46,7 @@ func TestOpenWindowStartsAtOnce(t *testing.T) {
 		var w Work
 		err := o.Apply(&w, noon)
 		if err != nil || !w.NotBefore.IsZero() {
-			t.Errorf("%+v: %+v, %v", o, w, err)
+			t.Errorf("%+v: Apply: got %+v, error %v; want an immediate start", o, w, err)
 		}
 	}
 }
@@ -79,7 +79,7 @@ func FuzzWindow(f *testing.F) {
 			return
 		}
 		if w.Life <= 0 || w.Life > wire.MaxOrderLife || !w.NotBefore.Before(noon.Add(w.Life)) {
-			t.Errorf("%+v", w)
+			t.Errorf("window: got %+v, want a life within the limit that outlasts its start", w)
 		}
 	})
 }
@@ -94,7 +94,7 @@ func TestLocalTimeMustNameOneMoment(t *testing.T) {
 		"2027-03-28T03:00": true, "2027-10-31 03:00": true, "2027-10-31": true, "2027-10-31T02:30+02:00": true,
 	} {
 		if _, _, err := parseTime(text, time.Now().In(berlin)); (err == nil) != valid {
-			t.Errorf("%s: %v", text, err)
+			t.Errorf("%s: parseTime: got %v, want an error unless the time names one moment", text, err)
 		}
 	}
 }

@@ -39,7 +39,7 @@ func TestGapOfAnotherRingDoesNotChangeFate(t *testing.T) {
 		r.Gaps = []history.Gap{{Number: 2}}
 		r.Revision(3).Lost = []int64{2}
 		if after := r.FateOf(r.Mark(), r.Latest()); (after != before) != isConcerned {
-			t.Errorf("%s: %s", ring, after)
+			t.Errorf("%s: FateOf: got %s, want a change only if the gap concerns this machine", ring, after)
 		}
 	}
 }

@@ -96,7 +96,7 @@ func TestNewTextOfScriptHoldsNoVersion(t *testing.T) { // R53
 		r.Rights = history.NewRights(allowing(c.allowedNow, "new"), nil, allowing("deploy.sh", "old"), historytest.Now)
 		r.SetBody(r.Latest(), history.Body{Work: orderspec.Work{Argv: []wire.Exact{"deploy.sh"}, Script: []byte(c.published)}})
 		if err := r.CheckNotHeld(r.Latest()); historytest.CodeOf(err) != c.code {
-			t.Errorf("%+v: %v", c, err)
+			t.Errorf("%+v: CheckNotHeld: got %v, want code %v", c, err, c.code)
 		}
 	}
 }

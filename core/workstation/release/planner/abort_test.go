@@ -94,7 +94,7 @@ func TestRollbackAfterAbortConcernsTheAbortedRing(t *testing.T) { // R53
 		}
 		rollback, err := ChooseRollback(r, typed)
 		if err != nil {
-			t.Fatalf("%+v: %v", c, err)
+			t.Fatalf("%+v: ChooseRollback failed: %v", c, err)
 		}
 		if got := historytest.NamesOf(r.MachinesOf(rollback.For)); got != c.want || rollback.To.Version != "v1" || doubtSecondRollback(r, rollback) == "" {
 			t.Errorf("%+v: %s return to %s, with the doubt %q", c, got, rollback.To.Version, doubtSecondRollback(r, rollback))

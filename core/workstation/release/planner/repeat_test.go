@@ -42,7 +42,7 @@ func TestVersionThatIsGivenAgainAddsOnlyWhatIsMissing(t *testing.T) { // R53
 		draft := Publication{Options: Options{WithEach: true, ExpiryChosen: true}}
 		got, err := PlanRepetition(r, r.Latest(), draft, &typed, r.Machines, historytest.Now)
 		if historytest.CodeOf(err) != c.code {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("%s: PlanRepetition: got %v, want code %v", name, err, c.code)
 		}
 		if err != nil {
 			continue

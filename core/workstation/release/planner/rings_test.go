@@ -132,6 +132,6 @@ func TestPromotionThatReachesNobodyIsRefused(t *testing.T) {
 	r := historytest.WithRings("v4 good role=kiosk", "v5 good ring=beta", "hotfix good site=north")
 	r.Machines[1].Report.Has = []wire.MachineRelease{{ReleaseMark: r.Revision(2).Mark()}}
 	if _, err := ChoosePromotion(r, "v5", nil); historytest.CodeOf(err) != wire.OrderReplaced {
-		t.Error(err)
+		t.Errorf(`ChoosePromotion(r, "v5", nil): got %v, want code wire.OrderReplaced`, err)
 	}
 }

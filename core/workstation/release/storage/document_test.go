@@ -42,7 +42,7 @@ func TestDocumentCountsOnlyUnderItsOwnName(t *testing.T) { // R53
 		t.Fatalf("%s is parsed as %+v", own.Name, parsed)
 	}
 	if s, err := OpenDocument[history.VersionDoc](testTeam, own, file); err != nil || s.Doc.Version != "v4" {
-		t.Fatal(s.Doc, err)
+		t.Fatalf(`got Doc %v, error %v; want Doc.Version = "v4" and no error`, s.Doc, err)
 	}
 	for what, name := range map[string]string{
 		"release": strings.Replace(own.Name, "/till/", "/other/", 1),

@@ -228,7 +228,7 @@ func TestWatchExitCodes(t *testing.T) {
 					f.after(time.Second, func() { f.end(i, exit) })
 				}
 				if r := f.watch(t.Context(), false); r.exit != x.want {
-					t.Errorf("%+v", r)
+					t.Errorf("watch(false): got %+v, want exit %v", r, x.want)
 				}
 			})
 		})
@@ -246,7 +246,7 @@ func TestWatchSurvivesRestartOfPlane(t *testing.T) {
 			}
 		})
 		if r := f.watch(t.Context(), false); r.exit != 0 || strings.Count(r.errOut, "trying again") != 1 {
-			t.Errorf("%+v", r)
+			t.Errorf("watch(false): got %+v, want exit 0 and one retry notice", r)
 		}
 	})
 }
@@ -257,7 +257,7 @@ func TestInterruptNamesCommandsForBatch(t *testing.T) {
 		defer cancel()
 		r := newFakeFleet(present(2)...).watch(ctx, false)
 		if r.exit != fault.Interrupted || !strings.Contains(r.errOut, "fleet order wait b\n") || !strings.Contains(r.errOut, "fleet order cancel --running b\n") {
-			t.Errorf("%+v", r)
+			t.Errorf("watch(false): got %+v, want an interruption with hints to wait for or cancel the batch", r)
 		}
 	})
 }
@@ -282,7 +282,7 @@ func TestWatchWaitsForPlaneThatShowsOldBlocker(t *testing.T) {
 		f := newFakeFleet(wire.CodeDraining, wire.CodeDraining)
 		f.after(2*time.Second, func() { f.orders[0].WaitsFor = present(1) })
 		if r := f.watch(t.Context(), true); r.out != "m0: hello\n" || r.exit != fault.NotYet || r.took > 5*time.Second {
-			t.Errorf("%+v", r)
+			t.Errorf(`watch(true): got %+v, want the output and a "not yet" exit within 5s`, r)
 		}
 	})
 }
@@ -329,7 +329,7 @@ func TestWatchWaitsForMachinesThatReboot(t *testing.T) {
 		})
 		f.after(5*time.Minute, func() { f.orders[0].Awaits = "" })
 		if r := f.watch(t.Context(), false); r.exit != 0 || r.took < 5*time.Minute || !strings.Contains(r.errOut, "to return from a shutdown") {
-			t.Errorf("%+v", r)
+			t.Errorf("watch(false): got %+v, want exit 0 after waiting at least 5 minutes for the reboot", r)
 		}
 	})
 }
@@ -346,7 +346,7 @@ func TestMachineThatDoesNotReturnIsNotOK(t *testing.T) {
 			f.after(10*time.Minute, func() { f.orders[0].Silent = true })
 			r := f.watch(t.Context(), false)
 			if r.exit == 0 || !strings.Contains(r.errOut, want) || (exit == 0) != (r.took >= 10*time.Minute) {
-				t.Errorf("%+v", r)
+				t.Errorf("watch(false): got %+v, want a failure with its reason, after 10 minutes if the script succeeded", r)
 			}
 		})
 	}
