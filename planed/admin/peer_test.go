@@ -18,6 +18,6 @@ func TestPlaneOfAnotherAccountIsNotAsked(t *testing.T) {
 	defer os.RemoveAll(dir)
 	foreign.Listen(t, filepath.Join(dir, "s"))
 	if _, err := Dial(dir, "s"); !errors.Is(err, socket.ErrForeign) {
-		t.Error(err)
+		t.Errorf(`Dial(dir, "s"): got %v, want socket.ErrForeign`, err)
 	}
 }

@@ -19,7 +19,7 @@ import (
 func limitedSession(t *testing.T, w *world, person, limits string) (string, error) {
 	body := `{"role":"limited","keys":[{"public_key":"` + aKey + `",` + limits + `}]}`
 	if rec := w.do("POST", "/v1/persons/"+person+"/access", w.creds["owner"], body); rec.Code != http.StatusOK {
-		t.Fatal(rec.Code, rec.Body)
+		t.Fatalf("POST request: got status %v, body %v; want status 200", rec.Code, rec.Body)
 	}
 	key, err := login.ParseKey(aKey)
 	must(t, err)

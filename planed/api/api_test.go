@@ -289,7 +289,7 @@ func TestUnknownCredentialsGetSame401(t *testing.T) { // R22, R24
 	for _, bearer := range []string{"", "x", w.id + "." + w.key.Reveal()} {
 		rec := w.do("GET", wire.PathMachines, bearer, "")
 		if rec.Code != http.StatusUnauthorized || rec.Body.String() != want {
-			t.Errorf("%q: %d %s", bearer, rec.Code, rec.Body)
+			t.Errorf("%q: GET PathMachines: got status %d, body %s; want status 401 and body %v", bearer, rec.Code, rec.Body, want)
 		}
 	}
 }
@@ -309,22 +309,22 @@ func TestBodyCannotChangeOtherMachine(t *testing.T) { // R13
 	digest := secret.New("fm_").Digest().Hex()
 	body := `{"machine":"` + w.mine + `","id":"` + w.mine + `","name":"` + w.mine + `","owner":"member","lifecycle":{"state":"stopping","reason":"person"},"generation":2,"digest":"` + digest + `","installation_digest":"` + digest + `"}`
 	if rec := w.check(w.id, w.key, "instance=a; seq=1; machine="+w.mine, body); rec.Code != http.StatusOK || !strings.Contains(rec.Body.String(), w.id) {
-		t.Fatal(rec.Code, rec.Body)
+		t.Fatalf("check: got status %v, body %v; want status 200 and body containing %q", rec.Code, rec.Body, w.id)
 	}
 	if rec := w.do("POST", wire.PathRotate+"?machine="+w.mine, w.id+"."+w.key.Reveal(), body, "X-Machine", w.mine); rec.Code != http.StatusOK {
-		t.Fatal(rec.Code, rec.Body)
+		t.Fatalf("POST request: got status %v, body %v; want status 200", rec.Code, rec.Body)
 	}
 	if after := w.row(w.mine); !reflect.DeepEqual(before, after) {
-		t.Errorf("\n%+v\n%+v", before, after)
+		t.Errorf("row(w.mine): got %+v, want before %v", before, after)
 	}
 	r := w.row(w.id)
 	if r.Owner != "owner" || r.Name != "" || r.Told.Said != wire.SaidStopping || r.Credential.Next.Hex() != digest {
-		t.Errorf("%+v", r)
+		t.Errorf("machine record: got %+v, want only the lifecycle and staged credential changed", r)
 	}
 	a, err := w.store.Audit(t.Context(), store.AuditFilter{})
 	must(t, err)
 	if e := a.Entries[len(a.Entries)-1]; e.Actor != "machine:"+w.id || e.Subject != "machine:"+w.id {
-		t.Errorf("%+v", e)
+		t.Errorf("audit entry: got %+v, want the machine as both actor and subject", e)
 	}
 }
 
@@ -396,20 +396,20 @@ func TestBadInputIsExplained(t *testing.T) {
 		rec := w.do(c.method, c.path, owner, c.body)
 		var e wire.Error
 		if err := json.Unmarshal(rec.Body.Bytes(), &e); err != nil || rec.Code != c.status || e.Error.Code == "" || !strings.Contains(e.Error.Message, c.words) {
-			t.Errorf("%s %.60s %.60s: %d %s", c.method, c.path, c.body, rec.Code, rec.Body)
+			t.Errorf("%s %.60s %.60s: bad input: got status %d, body %s; want this case's status and message, with a code", c.method, c.path, c.body, rec.Code, rec.Body)
 		}
 	}
 	// A newer agentd can send fields that this plane does not know.
 	if rec := w.check(w.id, w.key, "instance=a; seq=1; later=1", `{"lifecycle":{"state":"running"},"later":1}`); rec.Code != 200 {
-		t.Error(rec.Code, rec.Body)
+		t.Errorf("check: got status %v, body %v; want status 200", rec.Code, rec.Body)
 	}
 	for _, bad := range []struct{ mark, body string }{{"", "{}"}, {"instance=a", "{}"}, {"instance=a; seq=2", `{}{}`}, {"instance=a; seq=2", "<html>"}} {
 		if rec := w.check(w.id, w.key, bad.mark, bad.body); rec.Code != 400 {
-			t.Errorf("%q %q: %d %s", bad.mark, bad.body, rec.Code, rec.Body)
+			t.Errorf("%q %q: check: got status %d, body %s; want status 400", bad.mark, bad.body, rec.Code, rec.Body)
 		}
 	}
 	if rec := w.check(w.id, w.key, "instance=a; seq=3", strings.Repeat("x", wire.MaxCheckBody+1)); rec.Code != 413 {
-		t.Error(rec.Code)
+		t.Errorf("check: got status %v, want 413", rec.Code)
 	}
 }
 
@@ -420,7 +420,7 @@ func TestOverloadGetsRetryAfter(t *testing.T) { // R19
 	w.api.running[machineClass].Store(w.api.width(machineClass))
 	rec := w.check(w.id, w.key, "instance=a; seq=1", "{}")
 	if rec.Code != http.StatusServiceUnavailable || rec.Header().Get("Retry-After") == "" {
-		t.Fatal(rec.Code, rec.Header())
+		t.Fatalf("check: got status %v, %v; want status 503 with Retry-After", rec.Code, rec.Header())
 	}
 	if refused != 1 {
 		t.Errorf("%d refusals were reported", refused)
@@ -431,11 +431,11 @@ func TestOverloadGetsRetryAfter(t *testing.T) { // R19
 	w.api.running[publicClass].Store(w.api.width(publicClass))
 	w.api.running[personClass].Store(w.api.width(personClass))
 	if rec := w.do("GET", wire.PathHealthz, "", ""); rec.Code != 200 {
-		t.Error(rec.Code)
+		t.Errorf("GET PathHealthz: got status %v, want 200", rec.Code)
 	}
 	w.api.running[machineClass].Store(0)
 	if rec := w.check(w.id, w.key, "instance=a; seq=1", "{}"); rec.Code != 200 {
-		t.Error(rec.Code)
+		t.Errorf("check: got status %v, want 200", rec.Code)
 	}
 }
 
@@ -445,7 +445,7 @@ func TestCheckAnswerContainsTestFloor(t *testing.T) { // R9
 	var a wire.CheckAnswer
 	must(t, json.Unmarshal(rec.Body.Bytes(), &a))
 	if a.TestFloorS != 0.5 || a.MinGapS != 0.5 || a.IntervalS != 2 {
-		t.Fatalf("%+v", a)
+		t.Fatalf("got %+v, want TestFloorS = 0.5, MinGapS = 0.5 and IntervalS = 2", a)
 	}
 }
 
@@ -456,7 +456,7 @@ func TestCheckAnswerMatchesWireType(t *testing.T) {
 	for _, kind := range []string{"", "logs", "rotate", "probe"} {
 		if kind != "" {
 			if rec := w.do("POST", wire.PathMachines+"/"+w.id+"/requests", w.creds["owner"], `{"kind":"`+kind+`"}`); rec.Code != 200 {
-				t.Fatal(rec.Body)
+				t.Fatalf("POST request: got status %v, body %v; want status 200", rec.Code, rec.Body)
 			}
 		}
 		rec := w.check(w.id, w.key, "instance=a; seq=1", `{}`)
@@ -474,7 +474,7 @@ func TestCheckAnswerMatchesWireType(t *testing.T) {
 		delete(x.(map[string]any), "plane_time")
 		delete(y.(map[string]any), "plane_time")
 		if !reflect.DeepEqual(x, y) || !a.PlaneTime.Equal(w.clock.Now()) {
-			t.Errorf("\n%s\n%s", rec.Body, want)
+			t.Errorf("check-in response: got body %s, want %s; want the two to be equal, with the plane's time", rec.Body, want)
 		}
 	}
 }
@@ -557,7 +557,7 @@ func TestCheckURLOfPlaneStaysReadable(t *testing.T) { // R18
 	} {
 		mark := "instance=a; seq=" + strconv.Itoa(i+1)
 		if r := w.check(w.id, w.key, mark, `{"lifecycle":{"state":"running"},"check_url":"`+c.reported+`"}`); r.Code != 200 {
-			t.Fatal(r.Code, r.Body)
+			t.Fatalf("check: got Code %v, Body %v; want Code = 200", r.Code, r.Body)
 		}
 		var m wire.Machine
 		if err := json.Unmarshal(w.do("GET", wire.PathMachines+"/"+w.id, w.creds["owner"], "").Body.Bytes(), &m); err != nil || m.Agent.CheckURL != c.want {

@@ -138,7 +138,7 @@ func TestHostileNamesAreRefused(t *testing.T) {
 		rec := httptest.NewRecorder()
 		w.h.ServeHTTP(rec, r)
 		if rec.Code < 300 || rec.Code >= 500 {
-			t.Errorf("%s %.80q %.120q: %d %s", method, path, body, rec.Code, rec.Body)
+			t.Errorf("%s %.80q %.120q: got status %d, body %s; want status at least 300 and status below 500", method, path, body, rec.Code, rec.Body)
 		}
 		for _, never := range []string{w.mine, "goroutine", ".go:", "/tmp/", "bbolt", "plane.db"} {
 			if strings.Contains(rec.Body.String(), never) {
@@ -190,11 +190,11 @@ func TestHostileNamesAreRefused(t *testing.T) {
 		}
 	}
 	if !reflect.DeepEqual(before, w.row(w.id)) || !reflect.DeepEqual(mine, w.row(w.mine)) {
-		t.Errorf("\n%+v\n%+v", before, w.row(w.id))
+		t.Errorf("machine record: got before %+v, %+v; want no change", before, w.row(w.id))
 	}
 	people, waiting, err := w.store.Persons(t.Context(), w.clock.Now())
 	if err != nil || len(people) != 2 || len(waiting) != 0 {
-		t.Errorf("%+v %+v %v", people, waiting, err)
+		t.Errorf("Persons: got people %+v, waiting %+v, error %v; want 2 entries in people, empty waiting and no error", people, waiting, err)
 	}
 }
 
@@ -232,7 +232,7 @@ func TestWrongSecretsGetSameAnswer(t *testing.T) { // R22, R24
 	for name, bearer := range map[string]string{"none": "", "made up": secret.New("fs_").Reveal(), "a machine's": w.creds["machine"],
 		"cut": w.creds["owner"][:20], "an invitation": secret.New("fi_").Reveal()} {
 		if rec := w.do("GET", wire.PathWhoami, bearer, ""); rec.Code != http.StatusUnauthorized || strings.TrimSpace(rec.Body.String()) != `{"error":{"code":"unauthorized"}}` {
-			t.Errorf("%s: %d %s", name, rec.Code, rec.Body)
+			t.Errorf("%s: GET PathWhoami: got status %d, body %s; want the standard 401 response", name, rec.Code, rec.Body)
 		}
 	}
 	if a, err := w.store.Audit(t.Context(), store.AuditFilter{}); err != nil || strings.Contains(fmt.Sprint(a.Entries), near) {

@@ -36,7 +36,7 @@ func (w *world) checkAsNewAgent(blockers string) {
 	w.t.Helper()
 	body := `{"name":"web","lifecycle":{"state":"running"},"answers":["batches"],"readiness":{"blockers":[` + blockers + `]}}`
 	if rec := w.check(w.id, w.key, "instance=a; seq="+strconv.FormatInt(w.clock.Now().Unix(), 10), body); rec.Code != http.StatusOK {
-		w.t.Fatal(rec.Code, rec.Body)
+		w.t.Fatalf("check: got status %v, body %v; want status 200", rec.Code, rec.Body)
 	}
 }
 
@@ -55,36 +55,36 @@ func TestBatchIsSubmittedReadStoppedAndCancelled(t *testing.T) {
 		t.Errorf("%+v, %+v, %+v", results[0].Order, results[1].Error, results[2].Order)
 	}
 	if offer := answer[wire.OrderOffer](w, "machine", "POST", wire.PathOrderClaim, wire.OrderClaim{}); offer.ID != "up" || !offer.Batches || offer.NextS != wire.MinNextS {
-		t.Errorf("%+v", offer)
+		t.Errorf(`got offer %+v, want offer.ID = "up", offer.Batches = true and offer.NextS = wire.MinNextS`, offer)
 	}
 	waiting := answer[wire.Orders](w, "member", "GET", wire.PathOrders+"?batch=up", nil).Orders
 	if len(waiting) != 1 || waiting[0].Batch != "up" || !slices.Equal(waiting[0].WaitsFor, []string{wire.Never, wire.OrderWaitsCanary}) {
 		t.Errorf("the member sees %+v", waiting)
 	}
 	if all := answer[wire.Batches](w, "token:read", "GET", wire.PathBatches+"?id=up", nil).Batches; len(all) != 1 || all[0].Size != 3 || all[0].Counts.All != 2 {
-		t.Errorf("%+v", all)
+		t.Errorf("got all %+v, want 1 entry, all[0].Size = 3 and all[0].Counts.All = 2", all)
 	}
 	lookup := wire.BatchLookup{Batches: []wire.BatchName{{Submitter: "owner", ID: "none"}, {ID: "../"}, {Submitter: "owner", ID: "up"}}}
 	if own := answer[wire.Batches](w, "member", "POST", wire.PathBatchLookup, lookup).Batches; len(own) != 1 || own[0].Counts.All != 1 {
 		t.Errorf("the member looks up %+v", own)
 	}
 	if did := answer[wire.BatchCancelAnswer](w, "owner", "POST", wire.PathBatches+"/owner/up/cancel", nil); did != (wire.BatchCancelAnswer{Cancelled: 1, Running: 1}) {
-		t.Errorf("%+v", did)
+		t.Errorf("canceling the batch: got %+v, want 1 canceled and 1 running", did)
 	}
 	stops := wire.StopSubmissions{Stops: []wire.SealedStop{{Machine: w.id, Order: "none", Sealed: sealedPrefix}, {Machine: w.id, Order: "up", Sealed: sealedPrefix}}}
 	results = answer[wire.StopsSubmitted](w, "owner", "POST", wire.PathOrderStops, stops).Results
 	if results[0].Error.Code != wire.CodeNotFound || results[1].Order.Stop != wire.StopSent {
-		t.Errorf("%+v, %+v", results[0].Error, results[1].Order)
+		t.Errorf("got %+v, %+v; want results[0].Error.Code = wire.CodeNotFound and results[1].Order.Stop = wire.StopSent", results[0].Error, results[1].Order)
 	}
 	if offer := answer[wire.OrderOffer](w, "machine", "POST", wire.PathOrderClaim, wire.OrderClaim{Have: []string{"up"}}); len(offer.Stops) != 1 {
-		t.Errorf("%+v", offer)
+		t.Errorf("offer = %+v, want 1 entry in offer.Stops", offer)
 	}
 	answer[wire.OrderLease](w, "machine", "POST", "/v1/orders/up/state", wire.OrderReport{State: wire.OrderDone, Code: wire.OrderStopped, Exit: new(wire.ExitCutOff)})
 	if b := answer[wire.Batch](w, "owner", "GET", wire.PathBatches+"/owner/up", nil); b.State != wire.BatchCancelled || b.Counts.Exits[wire.ExitCutOff] != 1 {
-		t.Errorf("%+v", b)
+		t.Errorf("batch: got %+v, want it canceled with one order cut off", b)
 	}
 	if failed := answer[wire.Orders](w, "owner", "GET", wire.PathOrders+"?failed=true&ended_since=2026-01-01T00:00:00Z", nil).Orders; len(failed) != 1 {
-		t.Errorf("%+v", failed)
+		t.Errorf("failed = %+v, want 1 entry", failed)
 	}
 }
 
@@ -113,7 +113,7 @@ func TestBadBatchIsRefusedWhole(t *testing.T) {
 		t.Errorf("an order with new rules outside a batch: %d", code)
 	}
 	if n := w.store.CountOrders(); n.Waiting != 0 {
-		t.Errorf("%+v", n)
+		t.Errorf("CountOrders: got %+v, want Waiting = 0", n)
 	}
 }
 
@@ -124,7 +124,7 @@ func TestEachOrderOfBatchCostsQuota(t *testing.T) {
 		answer[wire.BatchSubmitted](w, "member", "POST", wire.PathBatches, sub)
 	}
 	if code := w.as("member", "POST", wire.PathBatches, sub, nil); code != http.StatusTooManyRequests {
-		t.Error(code)
+		t.Errorf("POST PathBatches: got status %v, want status 429", code)
 	}
 }
 
@@ -158,7 +158,7 @@ func TestRemovingTokenCountsItsOrders(t *testing.T) {
 	w := newWorld(t, machine.Policy{Interval: 30 * time.Second})
 	answer[wire.BatchSubmitted](w, "token:order", "POST", wire.PathBatches, w.batchFor("up", w.id, w.mine))
 	if did := answer[wire.TokenDeleted](w, "owner", "DELETE", wire.PathTokens+"/order", nil); did.Orders != 2 {
-		t.Errorf("%+v", did)
+		t.Errorf("did = %+v, want did.Orders = 2", did)
 	}
 }
 
@@ -182,11 +182,11 @@ func FuzzOrderBodies(f *testing.F) {
 		for _, to := range [][2]string{{wire.PathBatches, "owner"}, {wire.PathOrderStops, "owner"}, {wire.PathOrderSupport, "owner"},
 			{wire.PathOrderClaim, "machine"}, {"/v1/orders/up/state", "machine"}} {
 			if rec := w.do("POST", to[0], w.creds[to[1]], body); rec.Code >= 500 {
-				t.Errorf("%s: %d %s", to[0], rec.Code, rec.Body)
+				t.Errorf("%s: POST request: got status %d, body %s; want status below 500", to[0], rec.Code, rec.Body)
 			}
 		}
 		if problems, err := w.store.Verify(t.Context()); err != nil || len(problems) > 0 {
-			t.Error(problems, err)
+			t.Errorf("Verify: got problems %v, error %v; want no problems and no error", problems, err)
 		}
 	})
 }
@@ -201,7 +201,7 @@ func FuzzOrderFilter(f *testing.F) {
 		values, _ := url.ParseQuery(query)
 		for _, path := range []string{wire.PathOrders, wire.PathBatches} {
 			if rec := w.do("GET", path+"?"+values.Encode(), w.creds["member"], ""); rec.Code >= 500 {
-				t.Errorf("%s: %d %s", path, rec.Code, rec.Body)
+				t.Errorf("%s: GET request: got status %d, body %s; want status below 500", path, rec.Code, rec.Body)
 			}
 		}
 	})

@@ -69,7 +69,7 @@ func TestMachineMovesOnlyToRequestedCredentialKind(t *testing.T) { // R16, R27
 		rec := w.do("POST", wire.PathMachines+"/"+w.id+"/requests", w.creds["owner"], string(body))
 		var m wire.Machine
 		if err := json.Unmarshal(rec.Body.Bytes(), &m); err != nil || rec.Code != http.StatusOK {
-			t.Fatalf("%d %s", rec.Code, rec.Body)
+			t.Fatalf("json.Unmarshal: got status %d, body %s; want status 200 and no error", rec.Code, rec.Body)
 		}
 		return m
 	}
@@ -90,7 +90,7 @@ func TestMachineMovesOnlyToRequestedCredentialKind(t *testing.T) { // R16, R27
 	}
 	up := ask(wire.KindMTLS)
 	if up.Requests.RotateKind == nil || *up.Requests.RotateKind != wire.KindMTLS {
-		t.Errorf("%+v", up.Requests)
+		t.Errorf("ask(wire.KindMTLS): got %+v, want up.Requests.RotateKind set and *up.Requests.RotateKind = wire.KindMTLS", up.Requests)
 	}
 	if again := ask(wire.KindMTLS); !again.Requests.Rotate.Equal(up.Requests.Rotate.Time) {
 		t.Error("a second request did not join the first")
@@ -100,33 +100,33 @@ func TestMachineMovesOnlyToRequestedCredentialKind(t *testing.T) { // R16, R27
 	}
 	_, a := check(`{"lifecycle":{"state":"running"},"name":"b"}`)
 	if a.Requests.RotateKind != wire.KindMTLS || a.Requests.Rotate == nil {
-		t.Fatalf("%+v", a.Requests)
+		t.Fatalf("check: got %+v, want Requests.RotateKind = wire.KindMTLS and Requests.Rotate set", a.Requests)
 	}
 	echo, _ := json.Marshal(wire.CheckBody{Lifecycle: wire.Lifecycle{State: "running"}, Echo: wire.Requests{Rotate: a.Requests.Rotate}})
 	if _, a = check(string(echo)); a.Requests.Rotate == nil {
 		t.Error("a check with the bearer secret cleared the request to move")
 	}
 	if code := certify(); code != http.StatusOK {
-		t.Fatal(code)
+		t.Fatalf("certify: got status %v, want status 200", code)
 	}
 	down := ask(wire.KindBearer)
 	if !down.Requests.Rotate.After(up.Requests.Rotate.Time) || *down.Requests.RotateKind != wire.KindBearer {
-		t.Errorf("%+v", down.Requests)
+		t.Errorf("ask(wire.KindBearer): got %+v, want a newer request for a bearer credential", down.Requests)
 	}
 	row, err := w.store.Machine(t.Context(), w.id)
 	if err != nil || !row.Credential.Keys.Next.IsZero() || row.Credential.Keys.Mtls {
-		t.Errorf("%+v %v", row.Credential.Keys, err)
+		t.Errorf("Machine: got row.Credential.Keys %+v, error %v; want no staged key and no mutual TLS", row.Credential.Keys, err)
 	}
 	if code := certify(); code != http.StatusUnauthorized {
-		t.Error(code)
+		t.Errorf("certify: got status %v, want status 401", code)
 	}
 	for kind, want := range map[string]int{"mtls2": 400, "MTLS": 400} {
 		if rec := w.do("POST", wire.PathMachines+"/"+w.id+"/requests", w.creds["owner"], `{"kind":"rotate","credential_kind":"`+kind+`"}`); rec.Code != want {
-			t.Errorf("%s: %d", kind, rec.Code)
+			t.Errorf("%s: POST request: got status %d, want %v", kind, rec.Code, want)
 		}
 	}
 	if rec := w.do("POST", wire.PathMachines+"/"+w.id+"/requests", w.creds["owner"], `{"kind":"logs","credential_kind":"mtls"}`); rec.Code != http.StatusBadRequest {
-		t.Error(rec.Code)
+		t.Errorf("POST request: got status %v, want status 400", rec.Code)
 	}
 }
 
@@ -138,11 +138,11 @@ func TestMetricsCountCertificatesByExpiry(t *testing.T) {
 	}
 	key := [32]byte{1}
 	if did, err := w.store.Certify(t.Context(), store.Certification{Machine: w.id, Certification: machine.Certification{Bearer: w.key.Digest(), Key: key, Until: w.clock.Now().Add(90 * time.Minute), At: w.clock.Now()}}); err != nil || did.Standing != machinecred.Current {
-		t.Fatal(did, err)
+		t.Fatalf("Certify: got did %v, error %v; want did.Standing = %v and no error", did, err, machinecred.Current)
 	}
 	if did, err := w.store.Check(t.Context(), store.Check{Machine: w.id, Check: machine.Check{Presented: machine.Proof{Digest: key, Key: true}, At: w.clock.Now(),
 		Mark: wire.CheckHeader{Instance: "a", Seq: 1}}, Body: func() (*wire.CheckBody, error) { return &wire.CheckBody{}, nil }}); err != nil || did.Standing != machinecred.Next {
-		t.Fatal(did, err)
+		t.Fatalf("Check: got did %v, error %v; want did.Standing = %v and no error", did, err, machinecred.Next)
 	}
 	rec := w.metrics()
 	for _, line := range []string{

@@ -132,7 +132,7 @@ func benchmarkCheck(b *testing.B, g *gatetoken.Gate, token string, orders int, s
 	}
 	rec := httptest.NewRecorder()
 	if send(rec); rec.Code != http.StatusOK {
-		b.Fatal(rec.Body)
+		b.Fatalf("NewRecorder: got status %v, body %v; want status 200", rec.Code, rec.Body)
 	}
 	if short {
 		delete(req.Header, wire.HeaderCheck)
@@ -147,7 +147,7 @@ func benchmarkCheck(b *testing.B, g *gatetoken.Gate, token string, orders int, s
 		rec = httptest.NewRecorder()
 		send(rec)
 		if rec.Code != http.StatusNoContent {
-			b.Fatal(rec.Code, rec.Body)
+			b.Fatalf("got status %v, body %v; want status 204", rec.Code, rec.Body)
 		}
 	}
 	w := &discard{http.Header{}}

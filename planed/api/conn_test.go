@@ -95,7 +95,7 @@ func TestConnectionClosesAfterRequestWithTwoLengths(t *testing.T) {
 		_, err = io.Copy(io.Discard, first.Body)
 		must(t, err)
 		if rest, err := io.ReadAll(r); len(rest) > 0 || err != nil {
-			t.Errorf("%s: %q %v", path, rest, err)
+			t.Errorf("%s: io.ReadAll(r): got rest %q, error %v; want empty rest and no error", path, rest, err)
 		}
 	}
 }

@@ -33,7 +33,7 @@ func (w *world) enroll(installation secret.Text, report string) waiting {
 		installation.Digest().Hex(), secret.New("fm_").Digest().Hex(), m.poll.Digest().Hex(), report)
 	rec := w.do("POST", wire.PathEnroll, "", body)
 	if rec.Code != http.StatusOK {
-		w.t.Fatal(rec.Code, rec.Body)
+		w.t.Fatalf("POST PathEnroll: got status %v, body %v; want status 200", rec.Code, rec.Body)
 	}
 	var a wire.EnrollAnswer
 	must(w.t, json.Unmarshal(rec.Body.Bytes(), &a))
@@ -58,13 +58,13 @@ func (w *world) deadCodes() map[string]waiting {
 	w.clock.Advance(enroll.Life)
 	used, refused, replaced := w.enroll(secret.New(""), aReport), w.enroll(secret.New(""), aReport), w.enroll(secret.New(""), aReport)
 	if rec := w.codeRequest(wire.PathEnrollmentApprove, w.creds["owner"], used.code); rec.Code != http.StatusOK {
-		w.t.Fatal(rec.Code, rec.Body)
+		w.t.Fatalf("request to PathEnrollmentApprove: got status %v, body %v; want status 200", rec.Code, rec.Body)
 	}
 	if rec := w.do("POST", wire.PathEnrollPoll, used.poll.Reveal(), ""); rec.Code != http.StatusOK || !strings.Contains(rec.Body.String(), `"approved"`) {
-		w.t.Fatal(rec.Code, rec.Body)
+		w.t.Fatalf(`POST PathEnrollPoll: got status %v, body %v; want status 200 and body containing '"approved"'`, rec.Code, rec.Body)
 	}
 	if rec := w.codeRequest(wire.PathEnrollmentDeny, w.creds["owner"], refused.code); rec.Code != http.StatusOK {
-		w.t.Fatal(rec.Code, rec.Body)
+		w.t.Fatalf("request to PathEnrollmentDeny: got status %v, body %v; want status 200", rec.Code, rec.Body)
 	}
 	w.enroll(replaced.installation, aReport)
 	out["expired"], out["used"], out["refused"], out["replaced"] = expired, used, refused, replaced
@@ -101,7 +101,7 @@ func TestAllInvalidCodesGetSameAnswer(t *testing.T) { // R7
 		}
 		for a := range answers {
 			if path == wire.PathEnrollPoll && !strings.HasPrefix(a, "401") || path != wire.PathEnrollPoll && !strings.HasPrefix(a, "404") {
-				t.Errorf("%s: %s", path, a)
+				t.Errorf("%s: invalid code: got %s, want 401 for a poll and 404 otherwise", path, a)
 			}
 		}
 	}
@@ -125,7 +125,7 @@ func TestAllInvalidCodesTakeSameTime(t *testing.T) { // R7
 			rec := w.codeRequest(wire.PathEnrollmentLook, w.creds["member"], m.code)
 			took[name] = append(took[name], time.Since(start))
 			if rec.Code != http.StatusNotFound {
-				t.Fatal(name, rec.Code, rec.Body)
+				t.Fatalf("request to PathEnrollmentLook: got name %v, status %v, body %v; want status 404", name, rec.Code, rec.Body)
 			}
 		}
 	}
@@ -162,11 +162,11 @@ func TestApproveAdmitsForPersonAndCleansReport(t *testing.T) { // R7, R8, R13
 	must(t, json.Unmarshal(rec.Body.Bytes(), &did))
 	row, err := w.store.Machine(t.Context(), did.Machine)
 	if err != nil || row.Owner != "member" || row.Name != "mine" || row.Labels["a"] != "b" || did.Status != wire.AdmitNew {
-		t.Fatal(rec.Body, row, err)
+		t.Fatalf("Machine: got body %v, row %v, error %v; want a new machine named mine, owned by member, with a=b", rec.Body, row, err)
 	}
 	rec = w.do("POST", wire.PathEnrollPoll, m.poll.Reveal(), "")
 	if strings.Contains(rec.Body.String(), "fm_") || !strings.Contains(rec.Body.String(), did.Machine) {
-		t.Fatal(rec.Body)
+		t.Fatalf(`POST PathEnrollPoll: got %v, want body without "fm_" and body containing %q`, rec.Body, did.Machine)
 	}
 }
 
@@ -178,7 +178,7 @@ func TestApproveRequiresTouch(t *testing.T) {
 	w.clock.Advance(rightschange.Youth)
 	m := w.enroll(secret.New(""), aReport)
 	if rec := w.codeRequest(wire.PathEnrollmentApprove, w.creds["member"], m.code); rec.Code != http.StatusForbidden || !strings.Contains(rec.Body.String(), wire.CodeTouchRequired) {
-		t.Fatal(rec.Code, rec.Body)
+		t.Fatalf("request to PathEnrollmentApprove: got status %v, body %v; want status 403 and body containing wire.CodeTouchRequired", rec.Code, rec.Body)
 	}
 	normal, _ := wire.NormalCode(m.code)
 	approve := func(subject string) int {
@@ -191,7 +191,7 @@ func TestApproveRequiresTouch(t *testing.T) {
 		t.Fatal("a touch for another code:", got)
 	}
 	if got := approve(wire.ApproveSubject(normal)); got != http.StatusOK {
-		t.Fatal(got)
+		t.Fatalf("approve: got %v, want status 200", got)
 	}
 }
 
@@ -224,11 +224,11 @@ func TestEnrollRefusesEmptySecrets(t *testing.T) { // R24
 	for _, d := range [][3]string{{none, good, good}, {good, none, good}, {good, good, none}, {good, good, good}, {"", good, good}, {good, "x", good}, {strings.Repeat("0", 64), good, good}} {
 		body := fmt.Sprintf(`{"installation_digest":%q,"credential_digest":%q,"poll_digest":%q,"report":{}}`, d[0], d[1], d[2])
 		if rec := w.do("POST", wire.PathEnroll, "", body); rec.Code != http.StatusBadRequest {
-			t.Errorf("%v: %d %s", d, rec.Code, rec.Body)
+			t.Errorf("%v: POST PathEnroll: got status %d, body %s; want status 400", d, rec.Code, rec.Body)
 		}
 	}
 	if rec := w.do("POST", wire.PathEnrollPoll, "", ""); rec.Code != http.StatusUnauthorized {
-		t.Error(rec.Code)
+		t.Errorf("POST PathEnrollPoll: got status %v, want status 401", rec.Code)
 	}
 }
 

@@ -27,10 +27,10 @@ func FuzzCheck(f *testing.F) {
 			t.Fatalf("%d %s", rec.Code, rec.Body)
 		}
 		if r := w.row(w.id); r.Owner != "owner" || r.Credential.Generation != 1 {
-			t.Fatalf("%+v", r)
+			t.Fatalf(`row(w.id): got %+v, want Owner = "owner" and Credential.Generation = 1`, r)
 		}
 		if rec := w.do("GET", wire.PathMachines+"/"+w.id, w.creds["owner"], ""); rec.Code != http.StatusOK {
-			t.Fatal(rec.Code, rec.Body)
+			t.Fatalf("GET request: got status %v, body %v; want status 200", rec.Code, rec.Body)
 		}
 	})
 }
@@ -50,7 +50,7 @@ func FuzzPersonBodies(f *testing.F) {
 			}
 			path := strings.ReplaceAll(rt.Path, "{id}", w.id)
 			if rec := w.do("POST", path, w.creds["owner"], body); rec.Code >= 500 {
-				t.Errorf("%s: %d %s", path, rec.Code, rec.Body)
+				t.Errorf("POST request: got path %s, status %d, body %s; want status below 500", path, rec.Code, rec.Body)
 			}
 		}
 	})

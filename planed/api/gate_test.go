@@ -134,7 +134,7 @@ func TestFetchMaterialWithoutGateToken(t *testing.T) { // R26
 	rec := w.do("GET", path("1"), w.creds["machine"], "")
 	var m wire.Material
 	if rec.Code != http.StatusOK || json.Unmarshal(rec.Body.Bytes(), &m) != nil || m.Version != 1 || m.Value != old || m.Kind != wire.MaterialGate {
-		t.Fatalf("%d %s", rec.Code, rec.Body)
+		t.Fatalf("fetching the gate token: got status %d, body %s; want status 200 and version 1", rec.Code, rec.Body)
 	}
 	for _, version := range []string{"0", "2", "7"} {
 		rec = w.do("GET", path(version), w.creds["machine"], "")
@@ -145,16 +145,16 @@ func TestFetchMaterialWithoutGateToken(t *testing.T) { // R26
 	}
 	for _, p := range []string{path("x"), path("-1x"), wire.PathMaterial + "/other/1"} {
 		if rec := w.do("GET", p, w.creds["machine"], ""); rec.Code != http.StatusNotFound || strings.Contains(rec.Body.String(), "want") {
-			t.Errorf("%s: %d %s", p, rec.Code, rec.Body)
+			t.Errorf(`%s: GET request: got status %d, body %s; want status 404 and body without "want"`, p, rec.Code, rec.Body)
 		}
 	}
 	for name, bearer := range map[string]string{"nobody": "", "a person": w.creds["owner"], "a token": w.creds["token:all"], "another machine's": w.mine + "." + w.key.Reveal()} {
 		if rec := w.do("GET", path("1"), bearer, "", wire.HeaderGate, old); rec.Code != http.StatusUnauthorized || strings.Contains(rec.Body.String(), old) {
-			t.Errorf("%s: %d %s", name, rec.Code, rec.Body)
+			t.Errorf("%s: GET request: got status %d, body %s; want status 401 and body without %q", name, rec.Code, rec.Body, old)
 		}
 	}
 	if rec := w.do("DELETE", wire.PathMachines+"/"+w.id, w.creds["owner"], ""); rec.Code != http.StatusOK {
-		t.Fatal(rec.Body)
+		t.Fatalf("DELETE request: got status %v, body %v; want status 200", rec.Code, rec.Body)
 	}
 	if rec := w.do("GET", path("1"), w.creds["machine"], ""); rec.Code != http.StatusGone {
 		t.Errorf("a deleted machine: %d %s", rec.Code, rec.Body)
@@ -168,7 +168,7 @@ func (w *world) rotation(action string, leave ...string) wire.MaterialRotation {
 	rec := w.do("POST", wire.PathRotations+"/gate", w.creds["owner"], string(b))
 	var doc wire.MaterialRotation
 	if rec.Code != http.StatusOK || json.Unmarshal(rec.Body.Bytes(), &doc) != nil {
-		w.t.Fatalf("%s: %d %s", action, rec.Code, rec.Body)
+		w.t.Fatalf("%s: rotation request: got status %d, body %s; want status 200 and JSON", action, rec.Code, rec.Body)
 	}
 	return doc
 }
@@ -178,7 +178,7 @@ func (w *world) status() wire.MaterialRotation {
 	rec := w.do("GET", wire.PathRotations+"/gate", w.creds["token:read"], "")
 	var doc wire.MaterialRotation
 	if rec.Code != http.StatusOK || json.Unmarshal(rec.Body.Bytes(), &doc) != nil {
-		w.t.Fatalf("%d %s", rec.Code, rec.Body)
+		w.t.Fatalf("rotation status: got status %d, body %s; want status 200 and JSON", rec.Code, rec.Body)
 	}
 	return doc
 }
@@ -190,23 +190,23 @@ func TestRotationWaitsForStragglersUntilExcluded(t *testing.T) { // R26
 	mine := w.mine
 	w.through(old, w.creds["machine"], "1")
 	if doc := w.status(); doc.State != wire.RotationIdle || doc.Version != 1 {
-		t.Fatalf("%+v", doc)
+		t.Fatalf("status: got %+v, want doc.State = wire.RotationIdle and doc.Version = 1", doc)
 	}
 	w.rotation(wire.RotationStart)
 	e.Pass(t.Context())
 	doc := w.status()
 	if doc.Step != wire.StepRoll || doc.From != 1 || doc.To != 2 || doc.Machines != (wire.RotationMachines{All: 2}) || len(doc.Stragglers) != 2 {
-		t.Fatalf("%+v", doc)
+		t.Fatalf("status: got %+v, want a roll from 1 to 2 with both machines straggling", doc)
 	}
 	rec := w.through(old, w.creds["machine"], "2")
 	if !strings.Contains(rec.Body.String(), `"want":{"gate":2}`) {
-		t.Fatalf("%s", rec.Body)
+		t.Fatalf(`through: got %s, want body containing '"want":{"gate":2}'`, rec.Body)
 	}
 	fetched := w.do("GET", wire.PathMaterial+"/gate/2", w.creds["machine"], "")
 	var m wire.Material
 	must(t, json.Unmarshal(fetched.Body.Bytes(), &m))
 	if rec = w.through(m.Value, w.creds["machine"], "3"); rec.Code != http.StatusOK || strings.Contains(rec.Body.String(), "want") {
-		t.Fatalf("%d %s", rec.Code, rec.Body)
+		t.Fatalf(`through: got status %d, body %s; want status 200 and body without "want"`, rec.Code, rec.Body)
 	}
 	// Unknown callers use the old token at two paths.
 	w.through(old, "", "1")
@@ -216,13 +216,13 @@ func TestRotationWaitsForStragglersUntilExcluded(t *testing.T) { // R26
 	e.Pass(t.Context())
 	doc = w.status()
 	if doc.Step != wire.StepRoll || doc.Machines != (wire.RotationMachines{All: 2, Moved: 1}) || doc.Uses.Count != 4 {
-		t.Fatalf("%+v", doc)
+		t.Fatalf("status: got %+v, want a roll with 1 of 2 machines moved and 4 uses", doc)
 	}
 	if len(doc.Stragglers) != 2 || doc.Stragglers[0].Machine != mine || doc.Stragglers[1].Endpoint != wire.PathCheck || doc.Stragglers[1].Uses != 2 {
-		t.Fatalf("%+v", doc.Stragglers)
+		t.Fatalf("stragglers: got %+v, want the member's machine and 2 uses of the check-in route", doc.Stragglers)
 	}
 	if doc = w.rotation(wire.RotationLeave, mine); doc.Machines.Left != 1 || !doc.Stragglers[0].Left {
-		t.Fatalf("%+v", doc)
+		t.Fatalf("rotation(wire.RotationLeave, mine): got %+v, want doc.Machines.Left = 1 and doc.Stragglers[0].Left = true", doc)
 	}
 	for range 3 { // the unknown caller continues to use the old token
 		e.Pass(t.Context())
@@ -230,14 +230,14 @@ func TestRotationWaitsForStragglersUntilExcluded(t *testing.T) { // R26
 		w.through(old, "x", "1")
 	}
 	if e.Pass(t.Context()); w.status().Step != wire.StepProve {
-		t.Fatalf("%+v", w.status())
+		t.Fatalf("rotation: got %+v, want the prove step", w.status())
 	}
 	w.rotation(wire.RotationLeave, wire.PathCheck)
 	if e.Pass(t.Context()); w.status().State != wire.RotationDone {
-		t.Fatalf("%+v", w.status())
+		t.Fatalf("rotation: got %+v, want it done", w.status())
 	}
 	if doc = w.status(); doc.Version != 2 || doc.ProvedAt == nil || len(doc.Leave) != 2 {
-		t.Fatalf("%+v", doc)
+		t.Fatalf("status: got %+v, want doc.Version = 2, doc.ProvedAt set and 2 entries in doc.Leave", doc)
 	}
 	if rec := w.through(old, w.creds["machine"], "4"); rec.Code != http.StatusUnauthorized {
 		t.Errorf("the retired token: %d", rec.Code)
@@ -268,7 +268,7 @@ func TestRotationRefusesMembersAndBadInput(t *testing.T) { // R8, R26
 	w, _, _ := gatedWorld(t)
 	for kind, want := range map[string]int{"nobody": 401, "member": 403, "token:read": 403, "token:rotate": 200, "owner": 200, "machine": 401} {
 		if rec := w.do("POST", wire.PathRotations+"/gate", w.creds[kind], `{"action":"start"}`); rec.Code != want {
-			t.Errorf("%s: %d %s", kind, rec.Code, rec.Body)
+			t.Errorf("%s: POST request: got status %d, body %s; want status %v", kind, rec.Code, rec.Body, want)
 		}
 	}
 	for body, want := range map[string]int{
@@ -279,7 +279,7 @@ func TestRotationRefusesMembersAndBadInput(t *testing.T) { // R8, R26
 		`{"action":"abort"}`: 200,
 	} {
 		if rec := w.do("POST", wire.PathRotations+"/gate", w.creds["owner"], body); rec.Code != want {
-			t.Errorf("%s: %d %s", body, rec.Code, rec.Body)
+			t.Errorf("%s: POST request: got status %d, body %s; want status %v", body, rec.Code, rec.Body, want)
 		}
 	}
 	open := newWorld(t, machine.Policy{Interval: 30 * time.Second})
@@ -287,7 +287,7 @@ func TestRotationRefusesMembersAndBadInput(t *testing.T) { // R8, R26
 		t.Errorf("without a gate: %d %s", rec.Code, rec.Body)
 	}
 	if rec := w.do("GET", wire.PathRotations+"/nothing", w.creds["owner"], ""); rec.Code != http.StatusNotFound {
-		t.Errorf("%d %s", rec.Code, rec.Body)
+		t.Errorf("GET request: got status %d, body %s; want status 404", rec.Code, rec.Body)
 	}
 }
 
@@ -298,12 +298,12 @@ func TestAdmitReturnsGateToken(t *testing.T) { // R26
 		rec := w.do("POST", wire.PathMachines, w.creds["owner"], `{"installation_digest":"`+secret.New("").Digest().Hex()+`","credential_digest":"`+secret.New("").Digest().Hex()+`"}`)
 		var a wire.AdmitAnswer
 		if rec.Code != http.StatusOK || json.Unmarshal(rec.Body.Bytes(), &a) != nil {
-			t.Fatal(rec.Code, rec.Body)
+			t.Fatalf("admission: got status %v, body %v; want status 200 and JSON", rec.Code, rec.Body)
 		}
 		return a.Gate
 	}
 	if g := admit(); g == nil || g.Version != 1 || g.Value != old {
-		t.Fatalf("%+v", g)
+		t.Fatalf("admit: got %+v, want anything but nil, Version = 1 and Value = %v", g, old)
 	}
 	w.rotation(wire.RotationStart)
 	if g := admit(); g.Version != 1 {
@@ -318,10 +318,10 @@ func TestAdmitReturnsGateToken(t *testing.T) { // R26
 func TestPresentReportsOnlyGateRefusals(t *testing.T) { // R26
 	w, _, old := gatedWorld(t)
 	if refused, err := Present(t.Context(), w.h, old, ""); refused || err != nil {
-		t.Errorf("%v, %v", refused, err)
+		t.Errorf(`Present(w.h, old, ""): got refused %v, error %v; want refused = false and no error`, refused, err)
 	}
 	if refused, err := Present(t.Context(), w.h, "wrong", ""); !refused || err != nil {
-		t.Errorf("%v, %v", refused, err)
+		t.Errorf(`Present(w.h, "wrong", ""): got refused %v, error %v; want refused = true and no error`, refused, err)
 	}
 	if n, _ := w.api.Gate.Refused.Now(w.clock.Now(), time.Minute); n != 0 {
 		t.Errorf("%d of the plane's own tries were counted", n)

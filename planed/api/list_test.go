@@ -37,7 +37,7 @@ func fetch[T any](w *world, method, path, body string) (doc T) {
 	w.t.Helper()
 	rec := w.do(method, path, w.creds["token:read"], body)
 	if err := json.Unmarshal(rec.Body.Bytes(), &doc); err != nil || rec.Code != http.StatusOK {
-		w.t.Fatalf("%s: %d %.200s", path, rec.Code, rec.Body)
+		w.t.Fatalf("%s: json.Unmarshal: got status %d, body %.200s; want status 200 and no error", path, rec.Code, rec.Body)
 	}
 	return doc
 }
@@ -67,7 +67,7 @@ func TestPagesContainEachMachineOnce(t *testing.T) {
 func TestListWithoutLimitIsOrderedByID(t *testing.T) {
 	doc := fetch[wire.Machines](listWorld(t, 30, nil), "GET", "/v1/machines?owner=owner", "")
 	if len(doc.Machines) != 31 || doc.Paged || !slices.IsSortedFunc(doc.Machines, func(a, b wire.Machine) int { return strings.Compare(a.ID, b.ID) }) {
-		t.Errorf("%+v", doc)
+		t.Errorf("list: got %+v, want 31 machines on one page, sorted by ID", doc)
 	}
 }
 
@@ -75,7 +75,7 @@ func TestNamesAreCompletedAndResolved(t *testing.T) {
 	w := listWorld(t, 111, map[string]string{"env": "prod"})
 	for path, want := range map[string]string{"/v1/names?prefix=web-11": "web-110", "/v1/names?prefix=m": "", "/v1/labels": "env", "/v1/labels?prefix=env%3D": "env=prod"} {
 		if got := fetch[wire.Words](w, "GET", path, ""); strings.Join(got.Words, " ") != want {
-			t.Errorf("%s: %+v", path, got)
+			t.Errorf("%s: completion: got %+v, want the words of this case", path, got)
 		}
 	}
 	if got := fetch[wire.Words](w, "GET", wire.PathNames, ""); len(got.Words) != 111 {
@@ -86,12 +86,12 @@ func TestNamesAreCompletedAndResolved(t *testing.T) {
 	}
 	for _, typo := range []string{"wbe-007", "WEB-007", "web007", "webb-007", "wab-007"} {
 		if doc := fetch[wire.Machines](w, "GET", "/v1/machines?match="+typo, ""); !slices.Equal(doc.Similar, []string{"web-007"}) {
-			t.Errorf("%s: %v", typo, doc.Similar)
+			t.Errorf(`%s: doc.Similar = %v, want ["web-007"]`, typo, doc.Similar)
 		}
 	}
 	found := fetch[wire.Resolved](w, "POST", wire.PathResolve, `{"words":["web-007","web-11","web","nobody","`+w.id+`","`+wire.NewMachineID()+`"]}`).Found
 	if len(found) != 3 || found[0].Machine.Name != "web-007" || found[1].Machine.Name != "web-110" || found[2].Machine.ID != w.id {
-		t.Errorf("%+v", found)
+		t.Errorf("resolved machines: got %+v, want web-007, web-110 and the test's own", found)
 	}
 }
 
@@ -117,13 +117,13 @@ func TestBadListRequestsAreRefused(t *testing.T) {
 	w := listWorld(t, 0, nil)
 	for _, query := range badListQueries {
 		if rec := w.do("GET", wire.PathMachines+"?"+query, w.creds["owner"], ""); rec.Code != http.StatusBadRequest {
-			t.Errorf("%s: %d %s", query, rec.Code, rec.Body)
+			t.Errorf("%s: GET request: got status %d, body %s; want status 400", query, rec.Code, rec.Body)
 		}
 	}
 	longest := strings.Repeat(`,"`+strings.Repeat("x", 63)+`"`, wire.MaxResolve)[1:]
 	for words, want := range map[string]int{`""`: 400, `"a b"`: 400, longest: 200, longest + `,"a"`: 400} {
 		if rec := w.do("POST", wire.PathResolve, w.creds["owner"], `{"words":[`+words+`]}`); rec.Code != want {
-			t.Errorf("%.20s: %d %s", words, rec.Code, rec.Body)
+			t.Errorf("%.20s: POST PathResolve: got status %d, body %s; want status %v", words, rec.Code, rec.Body, want)
 		}
 	}
 }
@@ -138,7 +138,7 @@ func FuzzListQuery(f *testing.F) {
 			return
 		}
 		if rec := w.do("GET", wire.PathMachines+"?"+query, w.creds["owner"], ""); rec.Code >= 500 || !json.Valid(rec.Body.Bytes()) {
-			t.Errorf("%d %s", rec.Code, rec.Body)
+			t.Errorf("listing machines: got status %d, body %s; want valid JSON and no server error", rec.Code, rec.Body)
 		}
 	})
 }
@@ -151,11 +151,11 @@ func TestMemberDeletesOnlyOwnOfManyMachines(t *testing.T) { // R8, R23
 	}
 	for _, ids := range [][]string{{w.mine, "web"}, slices.Repeat([]string{w.mine}, wire.MaxDeletions+1)} {
 		if code, body := remove(ids...); code != http.StatusBadRequest {
-			t.Error(code, body)
+			t.Errorf("remove(ids): got status %v, body %v; want status 400", code, body)
 		}
 	}
 	if code, body := remove(w.id, w.mine, w.mine, wire.NewMachineID()); strings.Count(body, `"m_`) != 1 || !strings.Contains(body, w.mine) || w.store.CountMachines() != 1 {
-		t.Error(code, body)
+		t.Errorf("remove: got code %v, body %q; want only the member's own machine deleted", code, body)
 	}
 	for range quotaLeast/wire.MaxDeletions + 1 {
 		if code, _ := remove(slices.Repeat([]string{w.id}, wire.MaxDeletions)...); code == http.StatusTooManyRequests {

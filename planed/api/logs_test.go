@@ -39,7 +39,7 @@ func TestBadUploadsLeaveRequestOpen(t *testing.T) { // R16, R18
 	var log wire.Log
 	must(t, json.Unmarshal(w.do("GET", at+"/log", w.creds["owner"], "").Body.Bytes(), &log))
 	if log.Text != "2026-01-02T03:04:05.000Z cannot reach [address]\n" {
-		t.Errorf("%+v", log)
+		t.Errorf(`log = %+v, want log.Text = "2026-01-02T03:04:05.000Z cannot reach [address]\n"`, log)
 	}
 	rec := httptest.NewRecorder()
 	w.api.MetricsHandler().ServeHTTP(rec, httptest.NewRequest("GET", "/metrics", nil))

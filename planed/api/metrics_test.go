@@ -52,7 +52,7 @@ func TestClockSkewIsMeasuredForAcceptedChecks(t *testing.T) { // R18, R27
 	}
 	for _, off := range []time.Duration{0, 10 * time.Minute, -10 * time.Minute, 24 * time.Hour, -24 * time.Hour, 87600 * time.Hour, -87600 * time.Hour} {
 		if rec := w.check(w.id, w.key, at(off), `{}`); rec.Code != http.StatusOK {
-			t.Fatalf("%v: %d", off, rec.Code)
+			t.Fatalf("%v: check: got status %d, want status 200", off, rec.Code)
 		}
 	}
 	w.check(w.id, w.key, "instance=a; seq=2", `{}`)     // this check does not report a clock

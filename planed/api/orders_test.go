@@ -44,7 +44,7 @@ func TestOrderTravelsToMachineAndBack(t *testing.T) { // R36, R38, R39
 	announced := func() bool {
 		rec := w.check(w.id, w.key, "instance=a; seq=1", `{"lifecycle":{"state":"running"}}`)
 		if rec.Code != http.StatusOK {
-			t.Fatal(rec.Code, rec.Body)
+			t.Fatalf("check: got status %v, body %v; want status 200", rec.Code, rec.Body)
 		}
 		return strings.Contains(rec.Body.String(), `"orders_waiting":true`)
 	}
@@ -55,7 +55,7 @@ func TestOrderTravelsToMachineAndBack(t *testing.T) { // R36, R38, R39
 	var o wire.OrderRecord
 	for range 2 { // the first answer was lost, so the request is repeated
 		if code := w.as("member", "POST", wire.PathOrders, sub, &o); code != http.StatusOK || o.State != wire.OrderWaiting || o.Submitter != "member" {
-			t.Fatal(code, o)
+			t.Fatalf(`POST PathOrders: got status %v, %+v; want status 200, State = wire.OrderWaiting and Submitter = "member"`, code, o)
 		}
 	}
 	other := *sub
@@ -69,7 +69,7 @@ func TestOrderTravelsToMachineAndBack(t *testing.T) { // R36, R38, R39
 	var offer wire.OrderOffer
 	for range 2 { // the first answer was lost, so the request is repeated
 		if code := w.as("machine", "POST", wire.PathOrderClaim, wire.OrderClaim{}, &offer); code != http.StatusOK || offer.ID != "one" || string(offer.Sealed) != string(sub.Sealed) || offer.LeaseS <= 0 {
-			t.Fatal(code, offer)
+			t.Fatalf("POST PathOrderClaim: got status %v, offer %v; want status 200 and order one, unchanged, with a lease", code, offer)
 		}
 	}
 	if announced() {
@@ -77,7 +77,7 @@ func TestOrderTravelsToMachineAndBack(t *testing.T) { // R36, R38, R39
 	}
 	offer = wire.OrderOffer{}
 	if code := w.as("machine", "POST", wire.PathOrderClaim, wire.OrderClaim{Have: []string{"one"}}, &offer); code != http.StatusOK || offer.ID != "" || offer.NextS <= 0 {
-		t.Error(code, offer)
+		t.Errorf("POST PathOrderClaim: got status %v, offer %v; want status 200, empty offer.ID and offer.NextS above 0", code, offer)
 	}
 	path := wire.PathOrders + "/" + w.id + "/one"
 	if code := w.as("member", "POST", path+"/cancel", nil, nil); code != http.StatusConflict {
@@ -86,33 +86,33 @@ func TestOrderTravelsToMachineAndBack(t *testing.T) { // R36, R38, R39
 	report := func(r wire.OrderReport) (l wire.OrderLease) {
 		t.Helper()
 		if code := w.as("machine", "POST", "/v1/orders/one/state", r, &l); code != http.StatusOK {
-			t.Fatal(code)
+			t.Fatalf("POST /v1/orders/one/state: got status %v, want status 200", code)
 		}
 		return l
 	}
 	if l := report(wire.OrderReport{State: wire.OrderRunning}); l.LeaseS <= 0 {
-		t.Error(l)
+		t.Errorf("report: got %+v, want LeaseS above 0", l)
 	}
 	w.clock.Advance(order.Lease + time.Second)
 	if w.as("member", "GET", path, nil, &o); o.State != wire.OrderRunning || !o.Silent || o.StartedAt == nil {
-		t.Errorf("%+v", o)
+		t.Errorf("got %+v, want State = wire.OrderRunning, Silent = true and StartedAt set", o)
 	}
 	if code := w.as("machine", "POST", "/v1/orders/one/renew", nil, nil); code != http.StatusOK {
-		t.Error(code)
+		t.Errorf("POST /v1/orders/one/renew: got status %v, want status 200", code)
 	}
 	o = wire.OrderRecord{}
 	if w.as("member", "GET", path, nil, &o); o.Silent {
-		t.Errorf("%+v", o)
+		t.Errorf("got %+v, want Silent = false", o)
 	}
 	exit := 3
 	for range 2 {
 		if l := report(wire.OrderReport{State: wire.OrderDone, Exit: &exit}); l.LeaseS != 0 {
-			t.Error(l)
+			t.Errorf("report: got %+v, want LeaseS = 0", l)
 		}
 	}
 	var all wire.Orders
 	if w.as("owner", "GET", wire.PathOrders+"?state=done&machine="+w.id, nil, &all); len(all.Orders) != 1 || all.Orders[0].Exit == nil || *all.Orders[0].Exit != 3 {
-		t.Errorf("%+v", all)
+		t.Errorf("got all %+v, want 1 entry in all.Orders, all.Orders[0].Exit set and *all.Orders[0].Exit = 3", all)
 	}
 }
 
@@ -147,22 +147,22 @@ func TestLockNamesMachinesThatAcceptTheKey(t *testing.T) { // R37
 	_, err := w.store.ChangePerson(t.Context(), store.PersonChange{By: machine.By{Actor: "local:test", Owner: true}, At: w.clock.Now(), Name: "member", AddKey: &store.Key{Fingerprint: key, Key: "k"}})
 	must(t, err)
 	if rec := w.check(w.id, w.key, "instance=a; seq=1", `{"lifecycle":{"state":"running"},"signers":["`+key+`","SHA256:x","nonsense"]}`); rec.Code != http.StatusOK {
-		t.Fatal(rec.Code, rec.Body)
+		t.Fatalf("check: got status %v, body %v; want status 200", rec.Code, rec.Body)
 	}
 	if got := w.row(w.id).Told.Signers; !slices.Equal(got, []string{key}) {
 		t.Errorf("the plane stored the signers %q", got)
 	}
 	for range 2 {
 		if code := w.as("member", "POST", wire.PathOrders, submission(w.id, "a", w.clock.Now().Add(time.Hour)), nil); code != http.StatusOK {
-			t.Fatal(code)
+			t.Fatalf("POST PathOrders: got status %v, want status 200", code)
 		}
 	}
 	var did wire.PersonChanged
 	if code := w.as("owner", "POST", wire.PathPersons+"/member/lock", nil, &did); code != http.StatusOK {
-		t.Fatal(code)
+		t.Fatalf("POST request: got status %v, want status 200", code)
 	}
 	if did.Orders != 1 || did.Machines != 1 || !slices.Equal(did.SignerOn, []wire.SignerOn{{Machine: w.id, Key: key}}) {
-		t.Errorf("%+v", did)
+		t.Errorf("lock: got %+v, want 1 order and the 1 machine that accepts the key", did)
 	}
 }
 

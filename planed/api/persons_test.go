@@ -157,12 +157,12 @@ func TestAdmitRequiresTouch(t *testing.T) { // R8
 			}(),
 		} {
 			if code, body := admit(touch); code != http.StatusForbidden || !strings.Contains(body, wire.CodeTouchRequired) {
-				t.Errorf("%s, %s: %d %s", kind, name, code, body)
+				t.Errorf("%s, %s: admit(touch): got status %d, body %s; want status 403 and body containing wire.CodeTouchRequired", kind, name, code, body)
 			}
 		}
 		touch := w.touch(good, wire.NamespaceAdmit, subject)
 		if code, body := admit(touch); code != http.StatusOK {
-			t.Fatalf("%s: %d %s", kind, code, body)
+			t.Fatalf("%s: admit(touch): got status %d, body %s; want status 200", kind, code, body)
 		}
 		if code, _ := admit(touch); code != http.StatusForbidden {
 			t.Errorf("%s: a touch admitted twice: %d", kind, code)
@@ -177,7 +177,7 @@ func TestRemoveKeyWithAnyFingerprint(t *testing.T) {
 		w.giveKey("member", k)
 		path := wire.PathPersons + "/member/keys/" + url.PathEscape(ssh.FingerprintSHA256(k.PublicKey()))
 		if rec := w.do("DELETE", path, w.creds["member"], ""); rec.Code != http.StatusOK {
-			t.Fatal(path, rec.Code, rec.Body)
+			t.Fatalf("DELETE request: got path %v, status %v, body %v; want status 200", path, rec.Code, rec.Body)
 		}
 	}
 }
@@ -185,10 +185,10 @@ func TestRemoveKeyWithAnyFingerprint(t *testing.T) {
 func TestLockEndsSession(t *testing.T) { // R8
 	w := newWorld(t, machine.Policy{Interval: 30 * time.Second})
 	if rec := w.do("GET", wire.PathWhoami, w.creds["member"], ""); rec.Code != http.StatusOK {
-		t.Fatal(rec.Code)
+		t.Fatalf("GET PathWhoami: got status %v, want status 200", rec.Code)
 	}
 	if rec := w.do("POST", wire.PathPersons+"/member/lock", w.creds["owner"], ""); rec.Code != http.StatusOK {
-		t.Fatal(rec.Code, rec.Body)
+		t.Fatalf("POST request: got status %v, body %v; want status 200", rec.Code, rec.Body)
 	}
 	rec := w.do("GET", wire.PathWhoami, w.creds["member"], "")
 	if rec.Code != http.StatusUnauthorized || rec.Body.String() != w.do("GET", wire.PathWhoami, "", "").Body.String() {

@@ -70,12 +70,12 @@ func TestLargeCheckOfDeletedMachineIsAnsweredWithRevoked(t *testing.T) {
 	w := newWorld(t, machine.Policy{Interval: 30 * time.Second})
 	body := `{"lifecycle":{"state":"running"},"boot":"` + strings.Repeat("x", 2*largeBody) + `"}`
 	if rec := w.check(w.id, w.key, "instance=a; seq=1", body); rec.Code != http.StatusOK {
-		t.Fatalf("%d %s", rec.Code, rec.Body)
+		t.Fatalf("check: got status %d, body %s; want status 200", rec.Code, rec.Body)
 	}
 	_, err := w.store.Edit(t.Context(), w.id, store.Change{By: machine.By{Actor: "person:owner", Owner: true}, At: w.clock.Now(), Delete: true})
 	must(t, err)
 	if rec := w.check(w.id, w.key, "instance=a; seq=2", body); rec.Code != http.StatusGone {
-		t.Errorf("%d %s", rec.Code, rec.Body)
+		t.Errorf("check: got status %d, body %s; want status 410", rec.Code, rec.Body)
 	}
 }
 

@@ -44,7 +44,7 @@ func TestReportHasVersionsAndOrdersThatMachinesLack(t *testing.T) { // R51
 		t.Helper()
 		var report wire.ReleaseReport
 		if code := w.as(who, "GET", wire.PathReleases, nil, &report); code != http.StatusOK {
-			t.Fatal(code)
+			t.Fatalf("GET PathReleases: got status %v, want status 200", code)
 		}
 		lines := map[string]string{}
 		for _, m := range report.Machines {

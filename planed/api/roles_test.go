@@ -15,7 +15,7 @@ import (
 func TestOperatorManagesMachinesAndNothingElse(t *testing.T) { // R8
 	w := newWorld(t, machine.Policy{})
 	if rec := w.do("POST", "/v1/persons/member/role", w.creds["owner"], `{"role":"operator"}`); rec.Code != http.StatusOK {
-		t.Fatal(rec.Code, rec.Body)
+		t.Fatalf("POST /v1/persons/member/role: got status %v, body %v; want status 200", rec.Code, rec.Body)
 	}
 	session, token := w.creds["member"], secret.New("ft_")
 	k := store.Token{Name: "own", Owner: "member", Scopes: []string{wire.ScopeRotate}, CreatedAt: w.clock.Now(), ExpiresAt: w.clock.Now().Add(time.Hour)}
@@ -50,7 +50,7 @@ func TestTokenCannotSteerURLOrRoot(t *testing.T) { // R26
 	for _, kind := range []string{wire.MaterialURL, wire.MaterialTrust} {
 		rec := w.do("POST", wire.PathRotations+"/"+kind, w.creds["token:all"], `{"action":"leave","leave":["`+w.id+`"]}`)
 		if rec.Code != http.StatusForbidden {
-			t.Errorf("%s: %d %s", kind, rec.Code, rec.Body)
+			t.Errorf("%s: POST request: got status %d, body %s; want status 403", kind, rec.Code, rec.Body)
 		}
 	}
 }

@@ -26,7 +26,7 @@ func TestMachineRotatesCredentialOnRequest(t *testing.T) { // R16, R20
 		rec := w.do("POST", wire.PathMachines+"/"+w.id+"/requests", tok.Reveal(), body)
 		var m wire.Machine
 		if err := json.Unmarshal(rec.Body.Bytes(), &m); err != nil || rec.Code != 200 {
-			t.Fatal(rec.Code, rec.Body)
+			t.Fatalf("json.Unmarshal: got status %v, body %v; want status 200 and no error", rec.Code, rec.Body)
 		}
 		return m
 	}
@@ -47,7 +47,7 @@ func TestMachineRotatesCredentialOnRequest(t *testing.T) { // R16, R20
 	}
 	m := ask(`{"kind":"rotate","older_than_s":3600}`)
 	if m.Requests.Rotate == nil || !m.Requests.Rotate.Equal(w.clock.Now()) {
-		t.Fatalf("%+v", m.Requests)
+		t.Fatalf("ask: got %+v, want a rotation requested now", m.Requests)
 	}
 	value := w.clock.Now().Format(time.RFC3339Nano)
 	w.clock.Advance(time.Second)
@@ -55,20 +55,20 @@ func TestMachineRotatesCredentialOnRequest(t *testing.T) { // R16, R20
 		t.Fatal("a second request does not join the first")
 	}
 	if rec := w.check(w.id, w.key, "instance=a; seq=2", `{}`); !strings.Contains(rec.Body.String(), `"rotate":"`+value+`"`) {
-		t.Fatal(rec.Body)
+		t.Fatalf("check: got %v, want the rotation request in the response", rec.Body)
 	}
 	next := secret.New("fm_")
 	stage := func() {
 		t.Helper()
 		body := `{"generation":2,"digest":"` + next.Digest().Hex() + `"}`
 		if rec := w.do("POST", wire.PathRotate, w.id+"."+w.key.Reveal(), body); rec.Code != 200 {
-			t.Fatal(rec.Code, rec.Body)
+			t.Fatalf("POST PathRotate: got status %v, body %v; want status 200", rec.Code, rec.Body)
 		}
 	}
 	stage()
 	stage() // the machine repeats the request if the answer was lost
 	if r := w.row(w.id); !r.StagedAt.Equal(w.clock.Now()) {
-		t.Fatal(r.StagedAt)
+		t.Fatalf("staging time: got %v, want the current time", r.StagedAt)
 	}
 	metrics(`fleet_rotations_total{step="staged"} 1`, `fleet_rotations_total{step="confirmed"} 0`,
 		`fleet_rotations_pending{state="requested"} 1`, `fleet_rotations_pending{state="staged"} 1`, `fleet_rotations_pending{state="stuck"} 0`)
@@ -79,7 +79,7 @@ func TestMachineRotatesCredentialOnRequest(t *testing.T) { // R16, R20
 	// The check that first uses the new secret also echoes the request to rotate.
 	rec := w.check(w.id, next, "instance=a; seq=4", `{"echo":{"rotate":"`+value+`"}}`)
 	if rec.Code != 200 || strings.Contains(rec.Body.String(), `"requests"`) || !strings.Contains(rec.Body.String(), `"generation":2`) {
-		t.Fatal(rec.Code, rec.Body)
+		t.Fatalf(`check: got status %v, body %v; want status 200, body without '"requests"' and body containing '"generation":2'`, rec.Code, rec.Body)
 	}
 	metrics(`fleet_rotations_total{step="staged"} 1`, `fleet_rotations_total{step="confirmed"} 1`,
 		`fleet_rotations_pending{state="requested"} 0`, `fleet_rotations_pending{state="staged"} 0`, `fleet_rotations_pending{state="stuck"} 0`)
@@ -88,6 +88,6 @@ func TestMachineRotatesCredentialOnRequest(t *testing.T) { // R16, R20
 	}
 	show := w.do("GET", wire.PathMachines+"/"+w.id, w.creds["owner"], "")
 	if err := json.Unmarshal(show.Body.Bytes(), &m); err != nil || m.Credential.BehindAt == nil || m.Credential.StagedAt != nil || !m.Credential.IssuedAt.Equal(w.clock.Now()) {
-		t.Fatal(show.Body)
+		t.Fatalf("machine: got %v, want a credential issued now, marked as behind, with nothing staged", show.Body)
 	}
 }

@@ -123,7 +123,7 @@ func TestOldSessionChangesNoRights(t *testing.T) {
 		w.clock.Advance(rightschange.Recent)
 		rec := w.do(rt.Method, path, w.creds["owner"], body)
 		if rec.Code != http.StatusForbidden || codeOf(rec) != wire.CodeSignatureRequired || !strings.Contains(rec.Body.String(), `"hint":"fleet login https://plane.example"`) {
-			t.Errorf("%s: %d %s", name, rec.Code, rec.Body)
+			t.Errorf("%s: old session: got status %d, body %s; want 403 requiring a signature, with a hint to log in", name, rec.Code, rec.Body)
 		}
 		w.loginAs("owner") // do what the hint says
 		if rec := w.do(rt.Method, path, w.creds["owner"], body); rec.Code != http.StatusOK && rec.Code != http.StatusConflict {
@@ -157,11 +157,11 @@ func TestSignatureAllowsOneChange(t *testing.T) {
 		"a header without form": {"x", wire.CodeBadRequest},
 	} {
 		if rec := send(c.header); rec.Code == http.StatusOK || codeOf(rec) != c.code {
-			t.Errorf("%s: %d %s", name, rec.Code, rec.Body)
+			t.Errorf("%s: send(c.header): got status %d, body %s; want status other than 200 and code %v", name, rec.Code, rec.Body, c.code)
 		}
 	}
 	if rec := send(good); rec.Code != http.StatusOK {
-		t.Fatal(rec.Code, rec.Body)
+		t.Fatalf("send(good): got status %v, body %v; want status 200", rec.Code, rec.Body)
 	}
 	if log := w.do("GET", wire.PathAudit, w.creds["owner"], "").Body.String(); !strings.Contains(log, `"signed_by":"`+ssh.FingerprintSHA256(own.PublicKey())+`"`) {
 		t.Error("the audit log does not name the key")
@@ -186,7 +186,7 @@ func TestOneSignatureTransfersManyMachines(t *testing.T) {
 	second, _ := w.admit("owner")
 	for _, id := range []string{w.id, second} {
 		if rec := w.do("POST", path(id), w.creds["owner"], body, wire.HeaderSignature, header); rec.Code != http.StatusOK {
-			t.Error(rec.Code, rec.Body)
+			t.Errorf("POST request: got status %v, body %v; want status 200", rec.Code, rec.Body)
 		}
 	}
 	if rec := w.do("POST", path(second), w.creds["owner"], `{"to":"owner"}`, wire.HeaderSignature, header); codeOf(rec) != wire.CodeSignatureRequired {
@@ -214,11 +214,11 @@ func TestChangesOfRightsRequireTouch(t *testing.T) {
 	w.clock.Advance(rightschange.Youth)
 	for name, by := range map[string]ssh.Signer{"a software key": soft, "a key that was not touched": untouched} {
 		if rec := add(newSoftKey(t), by); rec.Code != http.StatusForbidden {
-			t.Errorf("%s: %d %s", name, rec.Code, rec.Body)
+			t.Errorf("%s: add: got status %d, body %s; want status 403", name, rec.Code, rec.Body)
 		}
 	}
 	if rec := add(newSoftKey(t), hard); rec.Code != http.StatusOK {
-		t.Error(rec.Code, rec.Body)
+		t.Errorf("add: got status %v, body %v; want status 200", rec.Code, rec.Body)
 	}
 	// For ten minutes after a login with a touch, changes of rights need no further touch.
 	for k, want := range map[ssh.Signer]int{soft: http.StatusForbidden, hard: http.StatusOK} {
@@ -242,7 +242,7 @@ func TestStrangersLockNobodyOut(t *testing.T) {
 		if rec := w.do("POST", wire.PathLogin, "", early); rec.Code == http.StatusTooManyRequests {
 			limited++
 		} else if rec.Code != http.StatusUnauthorized {
-			t.Fatal(rec.Code, rec.Body)
+			t.Fatalf("POST PathLogin: got status %v, body %v; want status 401", rec.Code, rec.Body)
 		}
 		// The stranger can send the person's public key, because it is no secret.
 		forged := strings.Replace(early, authorized(stranger), authorized(own), 1)
@@ -264,7 +264,7 @@ func TestStrangersLockNobodyOut(t *testing.T) {
 func TestMembersSeeOnlyTheirOwnTokens(t *testing.T) {
 	w := newWorld(t, machine.Policy{Interval: 30 * time.Second})
 	if rec := w.do("POST", wire.PathTokens, w.creds["member"], `{"name":"mine","scopes":["read"],"expires_s":60}`); rec.Code != http.StatusOK {
-		t.Fatal(rec.Code, rec.Body)
+		t.Fatalf("POST PathTokens: got status %v, body %v; want status 200", rec.Code, rec.Body)
 	}
 	for who, want := range map[string]map[string]bool{"owner": {"owner": true, "member": true}, "member": {"owner": false, "member": true}} {
 		var all wire.Persons

@@ -28,11 +28,11 @@ func TestReadCopyVerifiesTheChain(t *testing.T) {
 	}
 	c, err := ReadCopy(strings.NewReader(strings.Join(lines, "\n")), before(5))
 	if err != nil || c.First != 1 || c.Last != heads[3] {
-		t.Errorf("%+v %v", c, err)
+		t.Errorf("ReadCopy: got %+v, error %v; want entries from 1 up to the expected head", c, err)
 	}
 	c, err = ReadCopy(strings.NewReader(strings.Join(lines[2:], "\n")), before(99))
 	if err != nil || c.First != 3 || c.Last != heads[5] {
-		t.Errorf("%+v %v", c, err)
+		t.Errorf("ReadCopy: got %+v, error %v; want entries from 3 up to the expected head", c, err)
 	}
 	for name, bad := range map[string]string{
 		"a missing entry": lines[0] + "\n" + lines[2],
@@ -54,7 +54,7 @@ func FuzzReadCopy(f *testing.F) {
 	f.Fuzz(func(t *testing.T, s string) {
 		c, err := ReadCopy(strings.NewReader(s), func(wire.AuditEntry) bool { return true })
 		if err == nil && c.Last.Seq < c.First {
-			t.Errorf("%+v", c)
+			t.Errorf("ReadCopy: got %+v, want an error or a range in order", c)
 		}
 	})
 }

@@ -153,7 +153,7 @@ func TestRecoveryKeySurvivesPasswordManager(t *testing.T) {
 	key := must(NewRecoveryKey("sha256:00"))
 	for _, lineEnd := range []string{"\n", "\r\n", " "} {
 		if got, err := ParseRecoveryKey([]byte("\ufeff" + strings.ReplaceAll(key.Text().Reveal(), "\n", lineEnd))); got != key {
-			t.Errorf("%q: %v", lineEnd, err)
+			t.Errorf("%q: ParseRecoveryKey: got %v, want %v", lineEnd, err, key)
 		}
 	}
 }
@@ -199,7 +199,7 @@ func TestDirLimitsItsUseOfTheDisk(t *testing.T) {
 	}{{spareBytes, Kept}, {0, 1}} {
 		free = c.free
 		if _, err := add(21); !errors.Is(err, syscall.ENOSPC) {
-			t.Fatal(err)
+			t.Fatalf("add(21): got %v, want syscall.ENOSPC", err)
 		}
 		expect(c.count, "1")
 	}

@@ -44,7 +44,7 @@ func TestBundleSequenceGrowsWithEachRootChange(t *testing.T) {
 		seen = append(seen, string(b[len(b)-60:]))
 	}
 	if !(seen[0] < seen[1] && seen[2] < seen[3]) {
-		t.Error(seen)
+		t.Errorf("bundle sequence numbers: got %v, want an increase with each root change", seen)
 	}
 }
 

@@ -115,7 +115,7 @@ func TestSleepingMachinesStayPresentWhenTheIntervalShrinks(t *testing.T) { // R9
 			w.pass(20 * time.Minute)
 			w.want(last, wire.Present)
 			if p := w.planes[0].Policy; p.Current() != 30*time.Second || p.Flat() < 20*time.Minute {
-				t.Fatal(p.Current(), p.Flat())
+				t.Fatalf("intervals: got %v, %v; want 30s now and an allowance of at least 20m", p.Current(), p.Flat())
 			}
 			w.pass(time.Minute)
 			w.want(last, wire.Absent)

@@ -117,13 +117,13 @@ func TestSlowSendersDoNotBlockOthers(t *testing.T) { // R19
 		b.mustCheck(running)
 	}
 	if m, err := owner.Machine(t.Context(), b.id); err != nil || m.Presence != wire.Present {
-		t.Errorf("%+v %v", m, err)
+		t.Errorf("Machine: got %+v, error %v; want Presence = wire.Present and no error", m, err)
 	}
 	// One of the slow senders finishes its request and gets an answer.
 	c := held[2]
 	_ = c.SetDeadline(time.Now().Add(time.Minute))
 	io.WriteString(c, "x\r\nContent-Length: 2\r\n\r\n{}")
 	if line, err := bufio.NewReader(c).ReadString('\n'); err == nil && !strings.HasPrefix(line, "HTTP/1.1 4") {
-		t.Errorf("%q", line)
+		t.Errorf("slow sender: got %q, want a 4xx response or a closed connection", line)
 	}
 }

@@ -19,7 +19,7 @@ func (p *plane) status() (s admin.Status) {
 	p.t.Helper()
 	out, errOut, exit := planed(p.t, "status", "--json", "--data", p.dir)
 	if exit != 0 || json.Unmarshal([]byte(out), &s) != nil {
-		p.t.Fatal(out, errOut)
+		p.t.Fatalf("planed status --json: got exit %v, stdout %q, stderr %q; want exit 0 and JSON", exit, out, errOut)
 	}
 	return s
 }
@@ -52,7 +52,7 @@ func TestOldAuditEntriesAreRemovedAfterExport(t *testing.T) {
 	}
 	before := p.status()
 	if before.AuditEntries != int64(before.AuditHead.Seq) || before.AuditBytes < 100*before.AuditEntries {
-		t.Fatalf("%+v", before)
+		t.Fatalf("status: got %+v, want every audit entry counted, at 100 bytes or more each", before)
 	}
 	p.until("the sink has all entries", func() bool {
 		b, err := os.ReadFile(sink)
@@ -63,7 +63,7 @@ func TestOldAuditEntriesAreRemovedAfterExport(t *testing.T) {
 	must(fmt.Sprintf("entries 1 to %d", before.AuditHead.Seq), "audit", "export", file)
 	refused("already exists", "audit", "export", file)
 	if st, err := os.Stat(file); err != nil || st.Mode().Perm() != 0o600 {
-		t.Error(st, err)
+		t.Errorf("os.Stat(file): got %v, error %v; want mode 0600 and no error", st, err)
 	}
 
 	// Each of these copies lacks or alters an entry that would be removed, so the prune must be refused.
@@ -104,6 +104,6 @@ func TestOldAuditEntriesAreRemovedAfterExport(t *testing.T) {
 	p.start()
 	p.newBox().admit(owner, "later")
 	if now := p.status(); now.AuditSink != "" || now.AuditEntries != int64(now.AuditHead.Seq)-5 {
-		t.Errorf("%+v", now)
+		t.Errorf("status: got %+v, want no audit sink and 5 entries removed", now)
 	}
 }

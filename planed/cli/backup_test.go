@@ -85,7 +85,7 @@ func TestRestoreKnowsRootOfBackup(t *testing.T) {
 				t.Fatalf("exit code %d: %s", exit, said)
 			}
 			if report := wantExit(t, 0, "", append(restore, "--accept-other-root")...); !strings.Contains(report, "do not trust the root") {
-				t.Error(report)
+				t.Errorf(`wantExit: got %q, want text containing "do not trust the root"`, report)
 			}
 		})
 	}

@@ -46,7 +46,7 @@ func TestPlaneSurvivesFullDisk(t *testing.T) { // R19
 		_, err := owner.Admit(t.Context(), wire.AdmitRequest{InstallationDigest: secret.New("").Digest().Hex(), CredentialDigest: secret.New("").Digest().Hex()})
 		if err != nil {
 			if f := fault.Of(err); f.Exit != fault.Unreachable || !strings.Contains(f.Msg, "cannot write to its store") {
-				t.Fatal(f.Msg)
+				t.Fatalf(`got message %q, want exit fault.Unreachable and text containing "cannot write to its store"`, f.Msg)
 			}
 			if refused++; refused == 3 {
 				break
@@ -61,10 +61,10 @@ func TestPlaneSurvivesFullDisk(t *testing.T) { // R19
 	}
 	m, err := owner.Machine(t.Context(), b.id)
 	if err != nil || m.Presence != wire.Present {
-		t.Fatal(m, err)
+		t.Fatalf("Machine: got %+v, error %v; want Presence = wire.Present and no error", m, err)
 	}
 	if out, _, exit := planed(t, "status", "--data", p.dir); exit != 0 || !strings.Contains(out, "store_error") || !strings.Contains(out, "no space left") {
-		t.Error(exit, out)
+		t.Errorf(`planed status: got exit %v, stdout %q; want exit 0, stdout containing "store_error" and containing "no space left"`, exit, out)
 	}
 	before, err := owner.Machines(t.Context(), wire.MachineFilter{})
 	if err != nil {
@@ -72,17 +72,15 @@ func TestPlaneSurvivesFullDisk(t *testing.T) { // R19
 	}
 	p.kill()
 	os.Remove(filepath.Join(mount, "ballast"))
-	if out, errOut, exit := planed(t, "check", "--data", p.dir); exit != 0 {
-		t.Fatal(out, errOut)
-	}
+	mustPlaned(t, "check", "--data", p.dir)
 	p.start()
 	after, err := owner.Machines(t.Context(), wire.MachineFilter{})
 	if err != nil || len(after.Machines) != len(before.Machines) {
-		t.Fatal(len(before.Machines), len(after.Machines), err)
+		t.Fatalf("Machines: got %v, %v, error %v; want the same number of machines as before", len(before.Machines), len(after.Machines), err)
 	}
 	b.mustCheck(running)
 	if a := p.newBox().admit(owner, ""); a.Status != wire.AdmitNew {
-		t.Fatal(a)
+		t.Fatalf(`admit(owner, ""): got %+v, want Status = wire.AdmitNew`, a)
 	}
 
 	// After a disk error, the file system becomes read-only. The operator must still be able to check the store and
@@ -94,7 +92,7 @@ func TestPlaneSurvivesFullDisk(t *testing.T) { // R19
 	saved := t.TempDir()
 	for _, args := range [][]string{{"check"}, {"backup", saved + "/backup"}, {"audit", "export", saved + "/audit"}} {
 		if out, errOut, exit := planed(t, append(args, "--data", p.dir)...); exit != 0 {
-			t.Error(args, out, errOut)
+			t.Errorf("planed: got exit %v, args %v, stdout %q, stderr %q; want exit 0", exit, args, out, errOut)
 		}
 	}
 }

@@ -62,17 +62,17 @@ func TestGateNewCreatesPrivateFileOnce(t *testing.T) { // R26
 		Version int64
 	}
 	if exit != 0 || json.Unmarshal([]byte(out), &doc) != nil || doc.Schema != "fleet.gate-file/v1" || doc.Version != 7 {
-		t.Fatal(exit, out)
+		t.Fatalf("planed gate new: got exit %v, output %v; want exit 0 and a gate file document of version 7", exit, out)
 	}
 	g := valueOf(t, file)
 	if st, err := os.Stat(file); err != nil || st.Mode().Perm() != 0o600 || g.Version != 7 || len(g.Value) < 43 || strings.Contains(out, g.Value) {
-		t.Fatal(st.Mode(), err, g.Version)
+		t.Fatalf("gate file: got mode %v, error %v, Version %v; want mode 0600, version 7 and a long token that is not printed", st.Mode(), err, g.Version)
 	}
 	if _, errOut, exit := planed(t, "gate", "new", file); exit != 1 || !strings.Contains(errOut, "already exists") {
-		t.Error(exit, errOut)
+		t.Errorf(`planed gate new: got exit %v, stderr %q; want exit 1 and stderr containing "already exists"`, exit, errOut)
 	}
 	if _, errOut, exit := planed(t, "gate", "new", file+"2", "--version", "0"); exit != 2 {
-		t.Error(exit, errOut)
+		t.Errorf("planed gate new: got exit %v, stderr %q; want exit 2", exit, errOut)
 	}
 	if valueOf(t, file) != g {
 		t.Error("the file was replaced")
@@ -121,7 +121,7 @@ func TestSIGHUPReloadsGateToken(t *testing.T) { // R26
 	first := valueOf(t, file)
 	p := newPlane(t, "--gate-token-file", file)
 	if a, b := p.knock(first.Value), p.knock(first.Value+"x"); a != 400 || b != 401 {
-		t.Fatal(a, b)
+		t.Fatalf("statuses for the two tokens: got %v, %v; want 400 and 401", a, b)
 	}
 	logged := func(words string, n int) {
 		t.Helper()
@@ -151,10 +151,10 @@ func TestSIGHUPReloadsGateToken(t *testing.T) { // R26
 	p.hup()
 	logged("the gate token file was reverted", 1)
 	if a, b := p.knock(second.Value), p.knock(first.Value); a != 400 || b != 401 {
-		t.Error(a, b)
+		t.Errorf("statuses for the two tokens: got %v, %v; want 400 and 401", a, b)
 	}
 	if code := p.term(); code != 0 {
-		t.Fatal(code)
+		t.Fatalf("term: got %v, want 0", code)
 	}
 	if valueOf(t, file) != second {
 		t.Error("the file was not repaired")
@@ -179,10 +179,10 @@ func TestStatusShowsGateRefusals(t *testing.T) { // R22
 	p := newPlane(t, "--gate-token-file", file)
 	out, _, exit := planed(t, "status", "--data", p.dir)
 	if exit != 0 || !strings.Contains(out, "version 1") || strings.Contains(out, "gate_refused") {
-		t.Fatal(exit, out)
+		t.Fatalf(`planed status: got exit %v, stdout %q; want exit 0, stdout containing "version 1" and without "gate_refused"`, exit, out)
 	}
 	p.knock("fg_wrong")
 	if out, _, _ = planed(t, "status", "--data", p.dir); !strings.Contains(out, "1 requests since") {
-		t.Error(out)
+		t.Errorf(`planed status: got stdout %q, want text containing "1 requests since"`, out)
 	}
 }

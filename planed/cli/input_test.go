@@ -95,7 +95,7 @@ func TestInvalidInvitationsGetSameAnswer(t *testing.T) { // R8
 		_, err := p.login(newKey(t), invite)
 		f := fault.Of(err)
 		if f == nil || f.Exit != fault.NeedPerson {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("%s: login: got %v, want a fault with exit fault.NeedPerson", name, err)
 			continue
 		}
 		words[f.Msg+f.Hint] = name
@@ -120,14 +120,14 @@ func TestUnknownFieldsAreIgnoredOnlyInChecks(t *testing.T) {
 	b.mustCheck(later)
 	m, err := owner.Machine(t.Context(), b.id)
 	if err != nil || m.Lifecycle.State != wire.LifecycleRunning || len(m.Readiness.Blockers) != 1 {
-		t.Fatalf("%+v %v", m, err)
+		t.Fatalf("Machine: got %+v, error %v; want Lifecycle.State = wire.LifecycleRunning, 1 entry in Readiness.Blockers and no error", m, err)
 	}
 	status, out := p.personPost(t, p.session(t, key), wire.PathMachines+"/"+b.id+"/rename", `{"name":"other","froce":true}`)
 	if status != http.StatusBadRequest || !strings.Contains(out, "froce") {
-		t.Error(status, out)
+		t.Errorf(`personPost: got status %v, output %q; want status 400 and output containing "froce"`, status, out)
 	}
 	if m, err := owner.Machine(t.Context(), b.id); err != nil || m.Name != "web" {
-		t.Errorf("%+v %v", m, err)
+		t.Errorf(`Machine: got %+v, error %v; want Name = "web" and no error`, m, err)
 	}
 }
 
@@ -204,14 +204,14 @@ func TestIncompleteAndLargeBodiesAreRefused(t *testing.T) {
 		line, err := bufio.NewReader(conn).ReadString('\n')
 		conn.Close()
 		if v.status == "" && err == nil && !strings.Contains(line, " 400 ") || v.status != "" && !strings.Contains(line, " "+v.status+" ") {
-			t.Errorf("%s: %q %v", name, line, err)
+			t.Errorf("%s: response: got line %q, error %v; want the status of this case", name, line, err)
 		}
 		b.mustCheck(running)
 	}
 	if m, err := owner.Machine(t.Context(), b.id); err != nil || m.Presence != wire.Present || m.Lifecycle.State != wire.LifecycleRunning {
-		t.Errorf("%+v %v", m, err)
+		t.Errorf("Machine: got %+v, error %v; want Presence = wire.Present, Lifecycle.State = wire.LifecycleRunning and no error", m, err)
 	}
 	if strings.Contains(p.log.String(), "panic") {
-		t.Error(p.log)
+		t.Errorf("plane log: got %v, want no panic", p.log)
 	}
 }

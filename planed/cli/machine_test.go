@@ -30,21 +30,21 @@ func TestMachineFromAdmissionToDeletion(t *testing.T) { // R5, R14, R23
 
 	b := p.newBox()
 	if a := b.admit(owner, ""); a.Status != wire.AdmitNew || a.Generation != 1 || a.Owner != "dana" {
-		t.Fatalf("%+v", a)
+		t.Fatalf(`admit(owner, ""): got %+v, want Status = wire.AdmitNew, Generation = 1 and Owner = "dana"`, a)
 	}
 	if m, err := owner.Machine(ctx, b.id); err != nil || m.Presence != wire.Never || m.Lifecycle.State != wire.LifecycleNever || m.Accepting {
-		t.Fatalf("%+v %v", m, err)
+		t.Fatalf("Machine: got %+v, error %v; want a machine that has never checked in and accepts no work", m, err)
 	}
 	if a := b.mustCheck(running); a.Machine != b.id || a.Generation != 1 || a.IntervalS != 30 || a.MinGapS != 10 || a.Mark == "" || a.TestFloorS != 0 {
-		t.Fatalf("%+v", a)
+		t.Fatalf("mustCheck(running): got %+v, want this machine at generation 1, with a mark and the default intervals", a)
 	}
 	m, err := owner.Machine(ctx, b.id)
 	if err != nil || m.Presence != wire.Present || m.Lifecycle.State != wire.LifecycleRunning || m.Readiness.State != wire.Ready || !m.Accepting || m.Name != "box" {
-		t.Fatalf("%+v %v", m, err)
+		t.Fatalf("Machine: got %+v, error %v; want box present, running, ready and accepting work", m, err)
 	}
 
 	if m, err = owner.Rename(ctx, b.id, "web-1"); err != nil || m.Name != "web-1" {
-		t.Fatal(m, err)
+		t.Fatalf(`Rename(b.id, "web-1"): got %+v, error %v; want Name = "web-1" and no error`, m, err)
 	}
 	if _, err = owner.Label(ctx, b.id, wire.LabelRequest{Set: map[string]string{"env": "prod"}}); err != nil {
 		t.Fatal(err)
@@ -65,7 +65,7 @@ func TestMachineFromAdmissionToDeletion(t *testing.T) { // R5, R14, R23
 	old := b.secret
 	b.secret = secret.New("fm_")
 	if a := b.admit(owner, ""); a.Status != wire.AdmitLiving {
-		t.Fatalf("%+v", a)
+		t.Fatalf(`admit(owner, ""): got %+v, want Status = wire.AdmitLiving`, a)
 	}
 	if status, _, _ := b.check(running); status != http.StatusUnauthorized {
 		t.Fatalf("a second credential was accepted: %d", status)
@@ -76,37 +76,35 @@ func TestMachineFromAdmissionToDeletion(t *testing.T) { // R5, R14, R23
 	b.mustCheck(stop)
 	m, err = owner.Machine(ctx, b.id)
 	if err != nil || m.Lifecycle.State != wire.LifecycleStopped || *m.Lifecycle.Reason != "person" || m.Readiness.State != wire.Ready || m.Accepting {
-		t.Fatalf("%+v %v", m, err) // R12, R15
+		t.Fatalf("Machine: got %+v, error %v; want a ready machine that its user stopped", m, err) // R12, R15
 	}
 	b.mustCheck(running)
 	if m, err = owner.Machine(ctx, b.id); err != nil || m.Lifecycle.State != wire.LifecycleRunning {
-		t.Fatalf("%+v %v", m, err)
+		t.Fatalf("Machine: got %+v, error %v; want Lifecycle.State = wire.LifecycleRunning and no error", m, err)
 	}
 
 	if d, err := owner.Delete(ctx, b.id); err != nil || d.Name != "web-1" {
-		t.Fatal(d, err)
+		t.Fatalf(`Delete: got %+v, error %v; want Name = "web-1" and no error`, d, err)
 	}
 	if status, _, e := b.check(running); status != http.StatusGone || e.Error.Code != wire.CodeRevoked || e.Error.Machine != b.id {
-		t.Fatal(status, e)
+		t.Fatalf("check(running): got status %v, %+v; want status 410, Error.Code = wire.CodeRevoked and Error.Machine = %v", status, e, b.id)
 	}
 	_, err = owner.Machine(ctx, b.id)
 	var gone *planeclient.DeletedError
 	if !errors.As(err, &gone) || exitOf(err) != fault.NotFound || gone.Deleted.By != "person:dana" || gone.Deleted.LastPresented == nil {
-		t.Fatalf("%v", err)
+		t.Fatalf("deleted machine: got %v, want a record of dana's deletion and its last request", err)
 	}
 	if l, err := owner.Machines(ctx, wire.MachineFilter{}); err != nil || len(l.Machines) != 0 || l.Machines == nil {
-		t.Fatalf("%+v %v", l, err)
+		t.Fatalf("Machines: got %+v, error %v; want no Machines, Machines set and no error", l, err)
 	}
 	// After the deletion, the installation can be admitted as a new machine.
 	b2 := p.newBox()
 	b2.installation = b.installation
 	if a := b2.admit(owner, ""); a.Status != wire.AdmitNew || a.Machine == b.id {
-		t.Fatalf("%+v", a)
+		t.Fatalf(`admit(owner, ""): got %+v, want Status = wire.AdmitNew and Machine other than %v`, a, b.id)
 	}
 	b2.mustCheck(running)
-	if out, errOut, exit := planed(t, "check", "--data", p.dir); exit != 0 {
-		t.Fatal(out, errOut)
-	}
+	mustPlaned(t, "check", "--data", p.dir)
 	if code := p.term(); code != 0 {
 		t.Fatalf("exit %d\n%s", code, p.log)
 	}
@@ -123,7 +121,7 @@ func TestAmbiguousNameCountsAllMachines(t *testing.T) {
 	for _, word := range []string{"web", "we"} {
 		_, err := lookup.AtPlane(t.Context(), owner, word, false)
 		if f := fault.Of(err); f == nil || f.Code != "ambiguous" || !strings.Contains(f.Msg, "matches 103 machines") || !strings.HasSuffix(f.Msg, ", and 3 more") {
-			t.Errorf("%s: %v", word, err)
+			t.Errorf("%s: AtPlane: got %v, want an ambiguity that counts 103 machines and omits 3", word, err)
 		}
 	}
 }

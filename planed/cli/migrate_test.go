@@ -105,7 +105,7 @@ func TestRunningPlaneMovesToPostgresAndBack(t *testing.T) { // R19, R23
 		p.until("the plane answers 503", func() bool {
 			status, body, err := stays.post(wire.PathCheck, stays.secret, running)
 			if errors.Is(err, syscall.ECONNREFUSED) || err == nil && status != http.StatusServiceUnavailable {
-				t.Fatal(status, err)
+				t.Fatalf("check-in during the move: got status %v, error %v; want success or 503, never a refused connection", status, err)
 			}
 			return bytes.Contains(body, []byte("moving to another store"))
 		})
@@ -117,7 +117,7 @@ func TestRunningPlaneMovesToPostgresAndBack(t *testing.T) { // R19, R23
 	})
 	stays.rotated(2) // the next migration must include this change
 	if out := p.migrate("--from", dsn); !strings.Contains(strings.Join(strings.Fields(out), " "), "machine 2 2") {
-		t.Error(out)
+		t.Errorf(`migrate("--from", dsn): got %v, want a count of 2 machines on both sides`, out)
 	}
 	stays.rotated(3)
 	if _, err := owner.Delete(t.Context(), deleted.id); err != nil {
@@ -133,7 +133,7 @@ func TestRunningPlaneMovesToPostgresAndBack(t *testing.T) { // R19, R23
 	}
 	wantExit(t, 0, "consistent", "check", "--data", p.dir)
 	if exit := p.term(); exit != 0 {
-		t.Error(exit, p.log)
+		t.Errorf("term: got exit %v, p.log %v; want exit 0", exit, p.log)
 	}
 }
 
@@ -190,7 +190,7 @@ func TestStoppedPostgresPlaneCanBeMaintained(t *testing.T) {
 	proxy.Cut()
 	wantExit(t, fault.Refused, "--database-lost", restoring...)
 	if out := wantExit(t, 0, "", append(restoring, "--database-lost")...); !strings.Contains(out, "drop it") {
-		t.Error(out)
+		t.Errorf(`wantExit: got %q, want text containing "drop it"`, out)
 	}
 	wantExit(t, 0, "", "migrate", "--from", p.dir, "--postgres-dsn-file", p.dsnFile(pgtest.NewDatabase(t).DSN()))
 	wantExit(t, 0, "consistent", "check", "--data", p.dir)

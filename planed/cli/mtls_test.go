@@ -109,7 +109,7 @@ func TestForeignCertificatesAreRefused(t *testing.T) { // R13, R27
 	}
 	var a wire.CheckAnswer
 	if err := json.NewDecoder(resp.Body).Decode(&a); err != nil || a.Machine != m.id {
-		t.Error(a, err)
+		t.Errorf("Decode: got %+v, error %v; want Machine = %v and no error", a, err, m.id)
 	}
 	resp.Body.Close()
 	if after, err := c.Machine(t.Context(), other.id); err != nil || !after.LastCheck.Equal(before.LastCheck.Time) {
@@ -117,10 +117,10 @@ func TestForeignCertificatesAreRefused(t *testing.T) { // R13, R27
 	}
 	// People cannot use this listener.
 	if status, _ := m.over(m.cert, wire.PathLogout, ""); status != http.StatusNotFound {
-		t.Error(status)
+		t.Errorf("request to PathLogout: got status %v, want status 404", status)
 	}
 	if status, words := m.over(m.cert, wire.PathCheck, running); status != http.StatusOK {
-		t.Error(status, words)
+		t.Errorf("request to PathCheck: got status %v, words %v; want status 200", status, words)
 	}
 }
 
@@ -143,7 +143,7 @@ func TestStolenBearerIsRefusedWithMutualTLS(t *testing.T) { // R22, R27
 	} {
 		status, out, err := m.post(path, m.secret, body)
 		if err != nil || status != http.StatusUnauthorized || !bytes.Equal(out, nobody) {
-			t.Errorf("%s: %d %s %v", path, status, out, err)
+			t.Errorf("%s: post(path, m.secret, body): got status %d, stdout %s, error %v; want the same 401 as for an unknown caller", path, status, out, err)
 		}
 	}
 	// The thief is also refused while a request to rotate is open.
@@ -161,23 +161,23 @@ func TestStolenBearerIsRefusedWithMutualTLS(t *testing.T) { // R22, R27
 	// Somebody who stole the certificate and its key cannot get another certificate
 	// without the bearer secret, or with the bearer secret of another machine.
 	if status, _, err := m.do(m.cert, wire.PathCertificate, fmt.Sprintf(`{"csr":%q}`, csr(t, &x509.CertificateRequest{}, m.key)), ""); err != nil || status != http.StatusUnauthorized {
-		t.Error(status, err)
+		t.Errorf("request to PathCertificate: got status %v, error %v; want status 401 and no error", status, err)
 	}
 	other := p.mtlsBox(c, mtls, "other")
 	if status, _, err := m.do(m.cert, wire.PathCertificate, fmt.Sprintf(`{"csr":%q}`, csr(t, &x509.CertificateRequest{}, thief)),
 		"Bearer "+other.id+"."+other.secret.Reveal()); err != nil || status != http.StatusUnauthorized {
-		t.Error(status, err)
+		t.Errorf("request to PathCertificate: got status %v, error %v; want status 401 and no error", status, err)
 	}
 	// The machine itself can still get a new certificate.
 	if status, body := m.certify(m.key, nil); status != http.StatusOK {
-		t.Error(status, body)
+		t.Errorf("certify(m.key, nil): got status %v, body %v; want status 200", status, body)
 	}
 	if status, body := m.over(m.cert, wire.PathCheck, running); status != http.StatusOK {
-		t.Error(status, body)
+		t.Errorf("request to PathCheck: got status %v, body %v; want status 200", status, body)
 	}
 	seen, err := c.Machine(t.Context(), m.id)
 	if err != nil || seen.Credential.Kind != wire.KindMTLS || seen.Credential.BarredAt == nil || seen.Credential.ExpiresAt == nil {
-		t.Errorf("%+v %v", seen.Credential, err)
+		t.Errorf("Machine: got seen.Credential %+v, error %v; want an expiring mutual TLS credential with the bearer barred", seen.Credential, err)
 	}
 }
 
@@ -193,24 +193,24 @@ func TestReturnToBearerNeedsNewSecret(t *testing.T) { // R20, R27
 	}
 	next := secret.New("fm_")
 	if status, body := m.over(m.cert, wire.PathRotate, fmt.Sprintf(`{"generation":2,"digest":"%s"}`, next.Digest().Hex())); status != http.StatusOK {
-		t.Fatal(status, body)
+		t.Fatalf("request to PathRotate: got status %v, body %v; want status 200", status, body)
 	}
 	// Until the new secret is used, the plane accepts the certificate, even after a
 	// restart of the plane.
 	p.kill()
 	p.start()
 	if status, body := m.over(m.cert, wire.PathCheck, running); status != http.StatusOK {
-		t.Fatal(status, body)
+		t.Fatalf("request to PathCheck: got status %v, body %v; want status 200", status, body)
 	}
 	if status, _, _ := m.post(wire.PathCheck, m.secret, running); status != http.StatusUnauthorized {
 		t.Errorf("the old secret gets %d", status)
 	}
 	kept := m.with(m.cert)
 	if status, _, err := m.send(kept, wire.PathCheck, running, ""); status != http.StatusOK {
-		t.Fatal(status, err)
+		t.Fatalf("request to PathCheck: got status %v, error %v; want status 200", status, err)
 	}
 	if status, body, _ := m.post(wire.PathCheck, next, running); status != http.StatusOK {
-		t.Fatalf("%d %s", status, body)
+		t.Fatalf("request to PathCheck: got status %d, body %s; want status 200", status, body)
 	}
 	if status, out, _ := m.send(kept, wire.PathCheck, running, ""); status != http.StatusConflict {
 		t.Errorf("the old certificate gets %d %s on an open connection", status, out)
@@ -230,14 +230,14 @@ func TestReturnToBearerNeedsNewSecret(t *testing.T) { // R20, R27
 		t.Fatal(err)
 	}
 	if status, body := m.certify(ecKey(t), nil); status != http.StatusOK {
-		t.Fatal(status, body)
+		t.Fatalf("certify: got status %v, body %v; want status 200", status, body)
 	}
 	m.mustCheck(running) // the bearer secret works until the certificate is used
 	if status, body := m.over(m.cert, wire.PathCheck, running); status != http.StatusOK {
-		t.Fatal(status, body)
+		t.Fatalf("request to PathCheck: got status %v, body %v; want status 200", status, body)
 	}
 	if status, _, _ := m.post(wire.PathCheck, next, running); status != http.StatusUnauthorized {
-		t.Error(status)
+		t.Errorf("request to PathCheck: got status %v, want status 401", status)
 	}
 }
 
@@ -249,22 +249,22 @@ func TestNewKeyReplacesOldKeyWhenUsed(t *testing.T) { // R27
 	old := m.cert
 	key := ecKey(t)
 	if status, body := m.certify(key, &old); status != http.StatusOK {
-		t.Fatal(status, body)
+		t.Fatalf("certify(key, &old): got status %v, body %v; want status 200", status, body)
 	}
 	fresh := m.cert
 	if status, _ := m.over(old, wire.PathCheck, running); status != http.StatusOK {
 		t.Error("before the new key is used, the old one gets", status)
 	}
 	if status, body := m.over(fresh, wire.PathCheck, running); status != http.StatusOK {
-		t.Fatal(status, body)
+		t.Fatalf("request to PathCheck: got status %v, body %v; want status 200", status, body)
 	}
 	if status, body := m.over(old, wire.PathCheck, running); status != http.StatusConflict || !strings.Contains(body, wire.CodeBehind) {
-		t.Error(status, body)
+		t.Errorf("request to PathCheck: got status %v, body %q; want status 409 and body containing wire.CodeBehind", status, body)
 	}
 	// A machine with a reverted or copied disk cannot get a certificate for the old
 	// key.
 	if status, _ := m.certify(old.PrivateKey.(*ecdsa.PrivateKey), &fresh); status != http.StatusConflict {
-		t.Error(status)
+		t.Errorf("certify: got status %v, want status 409", status)
 	}
 }
 
@@ -275,20 +275,20 @@ func TestDeletionEndsCertificateOnOpenConnection(t *testing.T) { // R23, R27
 	m := p.mtlsBox(c, mtls, "box")
 	kept := m.with(m.cert)
 	if status, _, err := m.send(kept, wire.PathCheck, running, ""); status != http.StatusOK {
-		t.Fatal(status, err)
+		t.Fatalf("request to PathCheck: got status %v, error %v; want status 200", status, err)
 	}
 	if _, err := c.Delete(t.Context(), m.id); err != nil {
 		t.Fatal(err)
 	}
 	status, out, err := m.send(kept, wire.PathCheck, running, "")
 	if err != nil || status != http.StatusGone || !strings.Contains(string(out), m.id) {
-		t.Errorf("%d %s %v", status, out, err)
+		t.Errorf("request to PathCheck: got status %d, stdout %s, error %v; want status 410, output containing %q and no error", status, out, err, m.id)
 	}
 	if status, body := m.certify(m.key, nil); status != http.StatusGone {
-		t.Error(status, body)
+		t.Errorf("certify(m.key, nil): got status %v, body %v; want status 410", status, body)
 	}
 	if status, body := m.over(m.cert, wire.PathRotate, fmt.Sprintf(`{"generation":2,"digest":"%s"}`, secret.New("fm_").Digest().Hex())); status != http.StatusGone {
-		t.Error(status, body)
+		t.Errorf("request to PathRotate: got status %v, body %v; want status 410", status, body)
 	}
 }
 
@@ -300,7 +300,7 @@ func TestCertificateExpiresOnOpenConnection(t *testing.T) { // R27
 	kept := m.with(m.cert)
 	status, _, err := m.send(kept, wire.PathCheck, running, "")
 	if err != nil || status != http.StatusOK && status != http.StatusUnauthorized {
-		t.Fatal(status, err)
+		t.Fatalf("request to PathCheck: got status %v, error %v; want status 200 or 401", status, err)
 	}
 	p.until("the certificate expires", func() bool {
 		status, _, _ = m.send(kept, wire.PathCheck, running, "")
@@ -309,10 +309,10 @@ func TestCertificateExpiresOnOpenConnection(t *testing.T) { // R27
 	// The status is 0 if the plane closed the connection and then refused the handshake of the next
 	// one.
 	if status != http.StatusUnauthorized && status != 0 {
-		t.Error(status)
+		t.Errorf("expired certificate: got status %v, want 401 or a closed connection", status)
 	}
 	if status, body := m.certify(m.key, nil); status != http.StatusOK {
-		t.Error(status, body)
+		t.Errorf("certify(m.key, nil): got status %v, body %v; want status 200", status, body)
 	}
 }
 
@@ -345,7 +345,7 @@ func TestCertificatesWorkWithOpenSSLAndSPIFFE(t *testing.T) {
 	}
 	text, err := openssl("x509", "-in", filepath.Join(dir, "leaf.pem"), "-noout", "-text")
 	if err != nil || !strings.Contains(text, "URI:spiffe://localhost/machine/"+m.id) || strings.Contains(text, "TLS Web Server") {
-		t.Error(text)
+		t.Errorf("openssl: got %q, want the SPIFFE ID and no server usage", text)
 	}
 
 	domain := spiffeid.RequireTrustDomainFromString("localhost")
@@ -356,14 +356,14 @@ func TestCertificatesWorkWithOpenSSLAndSPIFFE(t *testing.T) {
 		t.Fatal(err)
 	}
 	if n, ok := bundle.SequenceNumber(); !ok || n == 0 || len(bundle.X509Authorities()) != 1 {
-		t.Error(n, ok)
+		t.Errorf("bundle: got %v, %v; want a sequence number and one authority", n, ok)
 	}
 	if _, ok := bundle.RefreshHint(); !ok {
 		t.Error("no refresh hint")
 	}
 	id, _, err := x509svid.ParseAndVerify([][]byte{leaf, inter}, x509bundle.FromX509Authorities(domain, bundle.X509Authorities()))
 	if err != nil || id.String() != "spiffe://localhost/machine/"+m.id {
-		t.Error(id, err)
+		t.Errorf("ParseAndVerify: got %v, error %v; want the machine's SPIFFE ID", id, err)
 	}
 	c, err := x509.ParseCertificate(leaf)
 	if err != nil {
@@ -402,7 +402,7 @@ func TestCertificateRequestWithSubjectIsRefused(t *testing.T) { // R13
 			t.Fatal(err)
 		}
 		if status, out, err := m.post(wire.PathCertificate, m.secret, string(doc)); err != nil || status != http.StatusBadRequest {
-			t.Errorf("%s: %d %s %v", name, status, out, err)
+			t.Errorf("%s: request to PathCertificate: got status %d, stdout %s, error %v; want status 400 and no error", name, status, out, err)
 		}
 	}
 }
@@ -416,18 +416,18 @@ func TestRenewIntermediateOfRunningPlane(t *testing.T) { // R27
 	old := m.cert
 	kept := m.with(old)
 	if status, _, err := m.send(kept, wire.PathCheck, running, ""); status != http.StatusOK {
-		t.Fatal(status, err)
+		t.Fatalf("request to PathCheck: got status %v, error %v; want status 200", status, err)
 	}
 	before := p.presented()
 	out, errOut, exit := planed(t, "ca", "renew", "--data", p.dir, "--rehearse")
 	if exit != 0 {
-		t.Fatal(out, errOut)
+		t.Fatalf("planed ca renew: got exit %v, stdout %q, stderr %q; want exit 0", exit, out, errOut)
 	}
 	if now := p.authority(); sha256.Sum256(now.Intermediate.Raw) != sha256.Sum256(old.Certificate[1]) {
 		t.Fatal("a rehearsal changed the intermediate")
 	}
 	if out, errOut, exit = planed(t, "ca", "renew", "--data", p.dir); exit != 0 {
-		t.Fatal(out, errOut)
+		t.Fatalf("planed ca renew: got exit %v, stdout %q, stderr %q; want exit 0", exit, out, errOut)
 	}
 	p.cmd.Process.Signal(syscall.SIGHUP)
 	p.until("the new chain is presented", func() bool { return !slices.Equal(p.presented(), before) })
@@ -438,13 +438,13 @@ func TestRenewIntermediateOfRunningPlane(t *testing.T) { // R27
 		t.Error("the old certificate:", status, body)
 	}
 	if status, body := m.certify(m.key, nil); status != http.StatusOK {
-		t.Fatal(status, body)
+		t.Fatalf("certify(m.key, nil): got status %v, body %v; want status 200", status, body)
 	}
 	if bytes.Equal(m.cert.Certificate[1], old.Certificate[1]) {
 		t.Error("the certificate comes from the old intermediate")
 	}
 	if status, body := m.over(m.cert, wire.PathCheck, running); status != http.StatusOK {
-		t.Error(status, body)
+		t.Errorf("request to PathCheck: got status %v, body %v; want status 200", status, body)
 	}
 }
 
@@ -454,11 +454,11 @@ func TestServeNeedsMTLSListenIfMachinesUseIt(t *testing.T) { // R27
 	c := p.owner()
 	m := p.mtlsBox(c, mtls, "box")
 	if code := p.term(); code != 0 {
-		t.Fatal(code)
+		t.Fatalf("term: got %v, want 0", code)
 	}
 	_, errOut, exit := planed(t, "serve", "--data", p.dir, "--listen", "127.0.0.1:0")
 	if exit != 9 || !strings.Contains(errOut, "--mtls-listen") {
-		t.Errorf("%d %s", exit, errOut)
+		t.Errorf(`planed serve: got exit %d, stderr %s; want exit 9 and stderr containing "--mtls-listen"`, exit, errOut)
 	}
 	p.start()
 	if _, err := c.Delete(t.Context(), m.id); err != nil {
@@ -474,11 +474,11 @@ func TestMutualTLSNeedsListener(t *testing.T) {
 	b.admit(c, "box")
 	b.mustCheck(running)
 	if _, err := c.AskToRotate(t.Context(), b.id, 0, wire.KindMTLS); err == nil || !strings.Contains(err.Error(), "mutual TLS") {
-		t.Error(err)
+		t.Errorf(`AskToRotate(b.id, 0, wire.KindMTLS): got %v, want an error containing "mutual TLS"`, err)
 	}
 	status, out, err := b.post(wire.PathCertificate, b.secret, fmt.Sprintf(`{"csr":%q}`, csr(t, &x509.CertificateRequest{}, ecKey(t))))
 	if err != nil || status != http.StatusConflict {
-		t.Errorf("%d %s %v", status, out, err)
+		t.Errorf("request to PathCertificate: got status %d, stdout %s, error %v; want status 409 and no error", status, out, err)
 	}
 }
 
@@ -491,19 +491,17 @@ func TestMachineReturnsWithExpiredCertificateAndOldGateToken(t *testing.T) { // 
 	c := p.owner()
 	m := p.mtlsBox(c, mtls, "box")
 	if code := p.term(); code != 0 {
-		t.Fatal(code)
+		t.Fatalf("term: got %v, want 0", code)
 	}
 	file := filepath.Join(t.TempDir(), "gate")
-	if out, errOut, exit := planed(t, "gate", "new", file, "--version", "7"); exit != 0 {
-		t.Fatal(out, errOut)
-	}
+	mustPlaned(t, "gate", "new", file, "--version", "7")
 	p.flags = append(p.flags, "--gate-token-file", file)
 	p.start()
 	if status, _, err := m.post(wire.PathCheck, m.secret, running); err != nil || status != http.StatusUnauthorized {
-		t.Error(status, err)
+		t.Errorf("request to PathCheck: got status %v, error %v; want status 401 and no error", status, err)
 	}
 	if status, body := m.certify(m.key, nil); status != http.StatusOK {
-		t.Fatal(status, body)
+		t.Fatalf("certify(m.key, nil): got status %v, body %v; want status 200", status, body)
 	}
 	if status, body := m.over(m.cert, wire.PathCheck, running); status != http.StatusUnauthorized {
 		t.Errorf("without the gate token, a check gets %d %s", status, body)
@@ -531,7 +529,7 @@ func TestMachineReturnsWithExpiredCertificateAndOldGateToken(t *testing.T) { // 
 	}
 	status, doc := fetch(m.with(m.cert), mtls, "")
 	if status != http.StatusOK || doc.Value != valueOf(t, file).Value {
-		t.Fatalf("%d", status)
+		t.Fatalf("fetch: got status %d, want status 200 and the current gate token", status)
 	}
 	req, err := http.NewRequestWithContext(t.Context(), http.MethodPost, mtls+wire.PathCheck, strings.NewReader(running))
 	if err != nil {
@@ -541,7 +539,7 @@ func TestMachineReturnsWithExpiredCertificateAndOldGateToken(t *testing.T) { // 
 	req.Header.Set(wire.HeaderGate, doc.Value)
 	resp, err := m.with(m.cert).Do(req)
 	if err != nil || resp.StatusCode != http.StatusOK {
-		t.Fatal(resp, err)
+		t.Fatalf("got resp %v, error %v; want status 200 and no error", resp, err)
 	}
 	resp.Body.Close()
 }

@@ -166,19 +166,17 @@ func TestKilledPlaneKeepsAnsweredChanges(t *testing.T) { // R6, R20, R23
 			// replaces nothing.
 			if a, err := owner.Admit(t.Context(), wire.AdmitRequest{InstallationDigest: k.installation.Digest().Hex(),
 				CredentialDigest: secret.New("fm_").Digest().Hex()}); err != nil || a.Machine != k.id || a.Status != wire.AdmitLiving {
-				t.Fatal(a, err)
+				t.Fatalf("Admit: got %+v, error %v; want Machine = %v, Status = wire.AdmitLiving and no error", a, err, k.id)
 			}
 		}
 		if l, err := owner.Machines(t.Context(), wire.MachineFilter{}); err != nil || len(l.Machines) != len(boxes) {
-			t.Fatal(len(l.Machines), err)
+			t.Fatalf("Machines: got %v, error %v; want every admitted machine", len(l.Machines), err)
 		}
 	}
 	if code := p.term(); code != 0 {
-		t.Fatal(code, p.log)
+		t.Fatalf("term: got code %v, p.log %v; want code 0", code, p.log)
 	}
-	if out, errOut, exit := planed(t, "check", "--data", p.dir); exit != 0 {
-		t.Fatal(out, errOut)
-	}
+	mustPlaned(t, "check", "--data", p.dir)
 }
 
 func TestSIGTERMFinishesRequests(t *testing.T) {
@@ -220,7 +218,7 @@ func TestSIGTERMFinishesRequests(t *testing.T) {
 		}
 	}
 	if m, err := owner.Machine(t.Context(), first); err != nil || m.Presence != wire.Never {
-		t.Fatal(m, err)
+		t.Fatalf("Machine: got %+v, error %v; want Presence = wire.Never and no error", m, err)
 	}
 	if m, err := owner.Machine(t.Context(), b.id); err != nil || m.LastCheck == nil || m.Presence != wire.Present {
 		t.Fatal("the last flush was lost", m.LastCheck, m.Presence, err)
@@ -253,30 +251,28 @@ func TestInitFinishesAfterInterruption(t *testing.T) {
 			break
 		}
 		if _, errOut, exit := planed(t, "serve", "--data", dir); exit != fault.NotFound {
-			t.Fatal(exit, errOut)
+			t.Fatalf("planed serve: got exit %v, stderr %q; want exit fault.NotFound", exit, errOut)
 		}
 	}
 	out, errOut, exit := planed(t, args...)
 	if exit != 0 && exit != fault.Refused {
-		t.Fatal(exit, out, errOut)
+		t.Fatalf("planed init: got exit %v, stdout %q, stderr %q; want exit 0 or a refusal", exit, out, errOut)
 	}
 	key, err := os.ReadFile(filepath.Join(dir, "root.key"))
 	if err != nil {
 		t.Fatal(err)
 	}
 	if _, errOut, exit := planed(t, args...); exit != fault.Refused || !strings.Contains(errOut, "already") {
-		t.Fatal(exit, errOut)
+		t.Fatalf(`planed: got exit %v, stderr %q; want exit fault.Refused and stderr containing "already"`, exit, errOut)
 	}
 	if again, err := os.ReadFile(filepath.Join(dir, "root.key")); err != nil || !bytes.Equal(key, again) {
 		t.Fatal("the root key was changed", err)
 	}
-	if out, errOut, exit := planed(t, "check", "--data", dir); exit != 0 {
-		t.Fatal(out, errOut)
-	}
+	mustPlaned(t, "check", "--data", dir)
 	for _, f := range []string{"root.key", "intermediate.key", "owner.invite", "plane.db", "plane.json"} {
 		st, err := os.Stat(filepath.Join(dir, f))
 		if err != nil || st.Mode().Perm() != 0o600 {
-			t.Error(f, st.Mode(), err)
+			t.Errorf("os.Stat: got %v, mode %v, error %v; want mode 0600 and no error", f, st.Mode(), err)
 		}
 	}
 }
@@ -294,7 +290,7 @@ func TestDamagedStoreIsExplained(t *testing.T) {
 			t.Fatal(err)
 		}
 		if _, errOut, exit := planed(t, "serve", "--data", p.dir); exit != fault.Failure || !strings.Contains(errOut, "store") || strings.Contains(errOut, "panic") {
-			t.Errorf("%s: %d %s", name, exit, errOut)
+			t.Errorf(`%s: planed serve: got exit %d, stderr %s; want exit fault.Failure, stderr containing "store" and without "panic"`, name, exit, errOut)
 		}
 	}
 }
@@ -313,21 +309,19 @@ func TestMaintenanceOfRunningAndStoppedPlane(t *testing.T) {
 		CAPin    string `json:"ca_pin"`
 	}
 	if err := json.Unmarshal([]byte(out), &st); err != nil || exit != 0 || st.Machines != 1 || st.CAPin != p.pin || st.Schema != "fleet.plane-status/v1" {
-		t.Fatal(out, errOut, err)
+		t.Fatalf("planed status: got output %v, stderr %q, error %v; want exit 0, 1 machine and the plane's pin", out, errOut, err)
 	}
 	copied := filepath.Join(t.TempDir(), "copy.db")
-	if _, errOut, exit := planed(t, "backup", "--data", p.dir, copied); exit != 0 {
-		t.Fatal(errOut)
-	}
+	mustPlaned(t, "backup", "--data", p.dir, copied)
 	if st, err := os.Stat(copied); err != nil || st.Mode().Perm() != 0o600 {
-		t.Fatal(st, err)
+		t.Fatalf("os.Stat(copied): got %v, error %v; want mode 0600 and no error", st, err)
 	}
 	if _, _, exit := planed(t, "backup", "--data", p.dir, copied); exit != fault.Refused {
 		t.Error("a backup was overwritten")
 	}
 	out, errOut, exit = planed(t, "recover-owner", "--data", p.dir)
 	if exit != 0 {
-		t.Fatal(errOut)
+		t.Fatalf("planed recover-owner: got exit %v, stderr %q; want exit 0", exit, errOut)
 	}
 	inv, err := durable.ReadPrivate(strings.TrimSpace(out), 1000)
 	if err != nil {
@@ -338,7 +332,7 @@ func TestMaintenanceOfRunningAndStoppedPlane(t *testing.T) {
 		t.Fatal(err)
 	}
 	if w, err := again.Whoami(t.Context()); err != nil || w.Name != "dana" || w.Role != wire.RoleOwner {
-		t.Fatal(w, err)
+		t.Fatalf(`Whoami: got %+v, error %v; want Name = "dana", Role = wire.RoleOwner and no error`, w, err)
 	}
 	a, err := again.Audit(t.Context(), planeclient.AuditFilter{})
 	if err != nil {
@@ -353,10 +347,10 @@ func TestMaintenanceOfRunningAndStoppedPlane(t *testing.T) {
 	}
 	p.term()
 	if _, errOut, exit := planed(t, "status", "--data", p.dir); exit != fault.Unreachable || !strings.Contains(errOut, "not running") {
-		t.Error(exit, errOut)
+		t.Errorf(`planed status: got exit %v, stderr %q; want exit fault.Unreachable and stderr containing "not running"`, exit, errOut)
 	}
 	if out, errOut, exit := planed(t, "recover-owner", "--data", p.dir, "--json"); exit != 0 || !strings.Contains(out, "owner.invite") {
-		t.Error(out, errOut)
+		t.Errorf(`planed recover-owner: got exit %v, stdout %q, stderr %q; want exit 0 and stdout containing "owner.invite"`, exit, out, errOut)
 	}
 }
 
@@ -375,10 +369,10 @@ func TestFilesAndLogContainNoAddress(t *testing.T) { // R18
 	b.mustCheck(`{"name":"` + from + `","boot":"` + from + `","version":"` + from + `","lifecycle":{"state":"running"},"readiness":{"blockers":[{"code":"no_route","detail":"cannot reach ` + from + `:22","remedy":"ping ` + from + `"}]}}`)
 	b.check("<html>")
 	if status, _, err := b.post(wire.PathLogin, secret.New("x"), `{"nonce":"x"}`); err != nil || status == http.StatusOK {
-		t.Fatal(status, err)
+		t.Fatalf("request to PathLogin: got status %v, error %v; want status other than 200 and no error", status, err)
 	}
 	if status, _, err := b.post(wire.PathLogin, secret.New("x"), `{"nonce":"x","url":"`+p.url+`","public_key":"`+aKey+`"}`); err != nil || status != http.StatusUnauthorized {
-		t.Fatal(status, err)
+		t.Fatalf("request to PathLogin: got status %v, error %v; want status 401 and no error", status, err)
 	}
 	// Make net/http log an error that contains the address.
 	c, err := dialer.Dial("tcp", "127.0.0.1"+p.url[strings.LastIndex(p.url, ":"):])
@@ -429,7 +423,7 @@ func TestInvalidArgumentsAreUsageErrors(t *testing.T) {
 		{"backup", "--data", dir}, {"nonsense"},
 	} {
 		if _, errOut, exit := planed(t, args...); exit != fault.Usage || errOut == "" {
-			t.Errorf("%v: %d %s", args, exit, errOut)
+			t.Errorf("%v: planed: got exit %d, stderr %s; want exit fault.Usage and non-empty stderr", args, exit, errOut)
 		}
 	}
 	if _, err := os.Stat(dir); err == nil {

@@ -30,16 +30,12 @@ func TestRootLeavesDataDirectoryToItsOwner(t *testing.T) {
 	if err := os.Chown(kept, 0, 0); err != nil {
 		t.Fatal(err)
 	}
-	if _, errOut, exit := planed(t, "gate", "new", p.dir+"/gate"); exit != 0 {
-		t.Fatal(errOut)
-	}
+	mustPlaned(t, "gate", "new", p.dir+"/gate")
 	backup := filepath.Join(t.TempDir(), "backup.db")
 	for _, args := range [][]string{
 		{"backup", backup}, {"recover-owner"}, {"ca", "renew"}, {"ca", "new-root"}, {"restore", backup, "--accept-lost-deletions"},
 	} {
-		if _, errOut, exit := planed(t, append(args, "--data", p.dir)...); exit != 0 {
-			t.Fatal(args, errOut)
-		}
+		mustPlaned(t, append(args, "--data", p.dir)...)
 		entries, err := os.ReadDir(p.dir)
 		if err != nil {
 			t.Fatal(err)

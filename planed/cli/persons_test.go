@@ -58,7 +58,7 @@ func TestAdmissionNeedsTouchWithRequireTouch(t *testing.T) { // R8
 	req := wire.AdmitRequest{InstallationDigest: secret.New("").Digest().Hex(), CredentialDigest: secret.New("fm_").Digest().Hex(), Name: "box"}
 	_, err = owner.Admit(t.Context(), req)
 	if f := fault.Of(err); f == nil || f.Code != wire.CodeTouchRequired || f.Exit != fault.Refused || !strings.Contains(f.Hint, "ssh-agent") {
-		t.Fatalf("%+v", f)
+		t.Fatalf(`Admit: got %+v, want a fault with code wire.CodeTouchRequired, exit fault.Refused and hint containing "ssh-agent"`, f)
 	}
 	ch, err := owner.Challenge(t.Context())
 	if err != nil {
@@ -71,7 +71,7 @@ func TestAdmissionNeedsTouchWithRequireTouch(t *testing.T) { // R8
 	}
 	req.Touch = &wire.Touch{Nonce: ch.Nonce, PublicKey: string(ssh.MarshalAuthorizedKey(key.PublicKey())), Signature: string(sshsig.Armor(sig))}
 	if a, err := owner.Admit(t.Context(), req); err != nil || a.Status != wire.AdmitNew {
-		t.Fatal(a, err)
+		t.Fatalf("Admit: got %+v, error %v; want Status = wire.AdmitNew and no error", a, err)
 	}
 }
 
@@ -95,7 +95,7 @@ func TestInvitationWithKeyOfAnotherPersonIsExplained(t *testing.T) {
 	zoe, fingerprint := invite("zoe"), ssh.FingerprintSHA256(key.PublicKey())
 	_, err := p.login(key, zoe)
 	if f := fault.Of(err); f == nil || !strings.Contains(f.Msg, "the invitation is for zoe, but this key belongs to mo") || !strings.HasSuffix(f.Hint, "fleet person key rm mo "+fingerprint) {
-		t.Fatalf("%+v", f)
+		t.Fatalf("login(key, zoe): got %+v, want a message that names mo and a hint to remove the key", f)
 	}
 	if _, err := dana.RemoveKey(t.Context(), "mo", fingerprint); err != nil {
 		t.Fatal(err)
@@ -105,7 +105,7 @@ func TestInvitationWithKeyOfAnotherPersonIsExplained(t *testing.T) {
 		t.Fatal(err)
 	}
 	if who, err := c.Whoami(t.Context()); err != nil || who.Name != "zoe" {
-		t.Errorf("%+v %v", who, err)
+		t.Errorf(`Whoami: got who %+v, error %v; want who.Name = "zoe" and no error`, who, err)
 	}
 }
 
@@ -137,11 +137,11 @@ func TestRecoverOwnerDoesNotUnlock(t *testing.T) {
 	}
 	_, errOut, exit := planed(t, "recover-owner", "--data", p.dir)
 	if exit != fault.Refused || !strings.Contains(errOut, "dana is locked") || !strings.Contains(errOut, "--owner") {
-		t.Fatal(exit, errOut)
+		t.Fatalf(`planed recover-owner: got exit %v, stderr %q; want exit fault.Refused, stderr containing "dana is locked" and containing "--owner"`, exit, errOut)
 	}
 	out, errOut, exit := planed(t, "recover-owner", "--data", p.dir, "--owner", "eve")
 	if exit != 0 {
-		t.Fatal(errOut)
+		t.Fatalf("planed recover-owner: got exit %v, stderr %q; want exit 0", exit, errOut)
 	}
 	invite, err := os.ReadFile(strings.TrimSpace(out))
 	if err != nil {

@@ -77,9 +77,17 @@ func planed(t *testing.T, args ...string) (stdout, stderr string, exit int) {
 	cmd.Stdout, cmd.Stderr = &out, &errOut
 	err := cmd.Run()
 	if _, ok := err.(*exec.ExitError); err != nil && !ok {
-		t.Fatal(err)
+		t.Fatalf("running planed: got %v, want an exit status", err)
 	}
 	return out.String(), errOut.String(), cmd.ProcessState.ExitCode()
+}
+
+// mustPlaned runs planed and stops the test unless it succeeds.
+func mustPlaned(t *testing.T, args ...string) {
+	t.Helper()
+	if out, errOut, exit := planed(t, args...); exit != 0 {
+		t.Fatalf("planed %s: exit %d, want 0\nstdout: %s\nstderr: %s", strings.Join(args, " "), exit, out, errOut)
+	}
 }
 
 func initPlane(t *testing.T, dir string, flags ...string) *plane {
@@ -87,7 +95,7 @@ func initPlane(t *testing.T, dir string, flags ...string) *plane {
 	p := &plane{t: t, dir: dir, url: "https://localhost:" + freePort(t), flags: flags, log: &programs.Output{}}
 	out, errOut, exit := planed(t, "init", "--data", p.dir, "--url", p.url, "--owner", "dana", "--json")
 	if exit != 0 {
-		t.Fatal(errOut)
+		t.Fatalf("planed init: got exit %v, stderr %q; want exit 0", exit, errOut)
 	}
 	var doc wire.Plane
 	if err := json.Unmarshal([]byte(out), &doc); err != nil {
@@ -299,7 +307,7 @@ func (b *box) check(body string) (int, wire.CheckAnswer, wire.Error) {
 		err = json.Unmarshal(out, &e)
 	}
 	if err != nil {
-		b.p.t.Fatalf("%s: %s", err, out)
+		b.p.t.Fatalf("unexpected error: %s, output %s", err, out)
 	}
 	return status, a, e
 }

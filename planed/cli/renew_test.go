@@ -16,7 +16,7 @@ func TestRenewReplacesLostKeyOfIntermediate(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, errOut, exit := planed(t, "ca", "renew", "--data", p.dir); exit != 0 || !strings.Contains(errOut, "the renewal replaces this key") {
-		t.Fatal(exit, errOut)
+		t.Fatalf(`planed ca renew: got exit %v, stderr %q; want exit 0 and stderr containing "the renewal replaces this key"`, exit, errOut)
 	}
 	p.start()
 }

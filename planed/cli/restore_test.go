@@ -28,7 +28,7 @@ func (b *box) rotated(generation int) (before secret.Text) {
 	next := secret.New("fm_")
 	body := fmt.Sprintf(`{"generation":%d,"digest":%q}`, generation, next.Digest().Hex())
 	if status, out, err := b.post(wire.PathRotate, b.secret, body); err != nil || status != http.StatusOK {
-		b.p.t.Fatal(status, string(out), err)
+		b.p.t.Fatalf("request to PathRotate: got status %v, output %q, error %v; want status 200 and no error", status, string(out), err)
 	}
 	before, b.secret = b.secret, next
 	b.mustCheck(running)
@@ -100,9 +100,7 @@ func restoreAndReplay(t *testing.T, p *plane) {
 		t.Fatal(err)
 	}
 	backup := filepath.Join(t.TempDir(), "backup.db")
-	if _, errOut, exit := planed(t, "backup", "--data", p.dir, backup); exit != 0 {
-		t.Fatal(errOut)
-	}
+	mustPlaned(t, "backup", "--data", p.dir, backup)
 
 	if _, err := owner.Delete(t.Context(), boxes["deleted"].id); err != nil {
 		t.Fatal(err)
@@ -137,10 +135,10 @@ func restoreAndReplay(t *testing.T, p *plane) {
 	out, errOut, exit := planed(t, "restore", "--data", p.dir, backup, "--replay-audit", log, "--json")
 	var r restore.Report
 	if err := json.Unmarshal([]byte(out), &r); err != nil || exit != 0 {
-		t.Fatal(out, errOut, err)
+		t.Fatalf("json.Unmarshal: got output %v, stderr %q, error %v; want exit 0 and no error", out, errOut, err)
 	}
 	if !r.Checked || r.BackupAt == nil || r.Sessions != 2 || r.Invitations != 1 || r.Former == "" {
-		t.Errorf("%+v", r)
+		t.Errorf("restore report: got %+v, want a checked backup with 2 sessions, 1 invitation and the former store", r)
 	}
 	if got := r.Replayed; !slices.Equal(got.Deleted, []string{boxes["deleted"].id}) || !slices.Equal(got.Locked, []string{"mo"}) ||
 		!slices.Equal(got.Tokens, []string{"ci"}) || len(got.NotApplied) != 0 || len(got.Lost) != 2 ||
@@ -148,7 +146,7 @@ func restoreAndReplay(t *testing.T, p *plane) {
 		t.Errorf("%+v", got)
 	}
 	if _, errOut, exit := planed(t, "check", "--data", p.dir); exit != 0 {
-		t.Error(errOut)
+		t.Errorf("planed check: got exit %v, stderr %q; want exit 0", exit, errOut)
 	}
 
 	p.start()
@@ -157,13 +155,13 @@ func restoreAndReplay(t *testing.T, p *plane) {
 		t.Error("a deleted machine works again:", status, e)
 	}
 	if status, _, _ := boxes["rotated"].check(running); status != http.StatusUnauthorized {
-		t.Error(status)
+		t.Errorf("check(running): got status %v, want status 401", status)
 	}
 	boxes["rotated"].secret = before // the machine tries its previous secret
 	boxes["rotated"].mustCheck(running)
 	for _, b := range []*box{boxes["twice"], late} {
 		if status, _, _ := b.check(running); status != http.StatusUnauthorized {
-			t.Error(status)
+			t.Errorf("check(running): got status %v, want status 401", status)
 		}
 	}
 	if _, err := owner.Whoami(t.Context()); fault.Of(err).Exit != fault.NeedPerson {
@@ -193,24 +191,20 @@ func TestRestoreRepeatsLoweredRole(t *testing.T) {
 		t.Fatal(err)
 	}
 	backup := filepath.Join(t.TempDir(), "backup.db")
-	if _, errOut, exit := planed(t, "backup", "--data", p.dir, backup); exit != 0 {
-		t.Fatal(errOut)
-	}
+	mustPlaned(t, "backup", "--data", p.dir, backup)
 	if _, err := owner.SetRole(t.Context(), "mo", wire.RoleOperator); err != nil {
 		t.Fatal(err)
 	}
 	log := p.auditCopy(owner, "audit.jsonl")
 	p.term()
-	if _, errOut, exit := planed(t, "restore", "--data", p.dir, backup, "--replay-audit", log); exit != 0 {
-		t.Fatal(errOut)
-	}
+	mustPlaned(t, "restore", "--data", p.dir, backup, "--replay-audit", log)
 	p.start()
 	mo, err := p.login(key, "")
 	if err != nil {
 		t.Fatal(err)
 	}
 	if who, err := mo.Whoami(t.Context()); err != nil || who.Role != wire.RoleOperator {
-		t.Errorf("%+v, %v", who, err)
+		t.Errorf("Whoami: got who %+v, error %v; want who.Role = wire.RoleOperator and no error", who, err)
 	}
 }
 
@@ -224,13 +218,11 @@ func TestRestoreNamesCommandAgainstStolenOwnerKey(t *testing.T) {
 		t.Fatal(err)
 	}
 	backup := filepath.Join(t.TempDir(), "backup.db")
-	if _, errOut, exit := planed(t, "backup", "--data", p.dir, backup); exit != 0 {
-		t.Fatal(errOut)
-	}
+	mustPlaned(t, "backup", "--data", p.dir, backup)
 	recovery := []string{"recover-owner", "--data", p.dir, "--lock-others"}
 	file, errOut, exit := planed(t, recovery...)
 	if exit != 0 || !strings.Contains(errOut, "Create a new token for each job that used one of them") {
-		t.Fatal(errOut)
+		t.Fatalf(`planed: got exit %v, stderr %q; want exit 0 and text containing "Create a new token for each job that used one of them"`, exit, errOut)
 	}
 	invitation, err := os.ReadFile(strings.TrimSpace(file))
 	if err != nil {
@@ -244,11 +236,9 @@ func TestRestoreNamesCommandAgainstStolenOwnerKey(t *testing.T) {
 	p.term()
 	out, errOut, exit := planed(t, "restore", "--data", p.dir, backup, "--replay-audit", log)
 	if exit != 0 || !strings.Contains(out, "planed recover-owner --lock-others") {
-		t.Fatal(out, errOut)
+		t.Fatalf(`planed restore: got exit %v, stdout %q, stderr %q; want exit 0 and stdout containing "planed recover-owner --lock-others"`, exit, out, errOut)
 	}
-	if _, errOut, exit := planed(t, recovery...); exit != 0 {
-		t.Fatal(errOut)
-	}
+	mustPlaned(t, recovery...)
 	p.start()
 	if _, err := p.login(stolen, ""); err == nil {
 		t.Error("the stolen key works")
@@ -279,9 +269,7 @@ func TestRestoreKeepsRemovedPersonOutAfterNameIsReused(t *testing.T) { // R23
 	b.admit(owner, "box")
 	must(owner.Transfer(t.Context(), b.id, wire.TransferRequest{To: "mo"}))
 	backup := filepath.Join(t.TempDir(), "backup.db")
-	if _, errOut, exit := planed(t, "backup", "--data", p.dir, backup); exit != 0 {
-		t.Fatal(errOut)
-	}
+	mustPlaned(t, "backup", "--data", p.dir, backup)
 
 	join("eve", newKey(t))
 	must(owner.Transfer(t.Context(), b.id, wire.TransferRequest{To: "eve"}))
@@ -291,9 +279,7 @@ func TestRestoreKeepsRemovedPersonOutAfterNameIsReused(t *testing.T) { // R23
 	must(owner.UnlockPerson(t.Context(), "mo"))
 	log := p.auditCopy(owner, "audit.jsonl")
 	p.term()
-	if out, errOut, exit := planed(t, "restore", "--data", p.dir, backup, "--replay-audit", log); exit != 0 {
-		t.Fatal(out, errOut)
-	}
+	mustPlaned(t, "restore", "--data", p.dir, backup, "--replay-audit", log)
 	p.start()
 	if _, err := p.login(removed, ""); err == nil {
 		t.Error("the removed person logs in")
@@ -366,9 +352,7 @@ func TestBackupMustBeRestoredBeforeUse(t *testing.T) { // R23
 	b.admit(owner, "web")
 	b.mustCheck(running)
 	backup := filepath.Join(t.TempDir(), "backup.db")
-	if _, errOut, exit := planed(t, "backup", "--data", p.dir, backup); exit != 0 {
-		t.Fatal(errOut)
-	}
+	mustPlaned(t, "backup", "--data", p.dir, backup)
 	p.kill()
 	db := filepath.Join(p.dir, "plane.db")
 	raw, err := os.ReadFile(backup)
@@ -379,18 +363,18 @@ func TestBackupMustBeRestoredBeforeUse(t *testing.T) { // R23
 		t.Fatal(err)
 	}
 	if _, errOut, exit := planed(t, "serve", "--data", p.dir, "--listen", "127.0.0.1:0"); exit == 0 || !strings.Contains(errOut, "is a backup of") {
-		t.Fatal(exit, errOut)
+		t.Fatalf(`planed serve: got exit %v, stderr %q; want exit other than 0 and stderr containing "is a backup of"`, exit, errOut)
 	}
 	if err := os.Remove(db); err != nil { // the store is completely lost
 		t.Fatal(err)
 	}
 	out, errOut, exit := planed(t, "restore", "--data", p.dir, backup, "--accept-lost-deletions")
 	if exit != 0 || !strings.Contains(out, "work again") || !strings.Contains(out, "ago, audit entry") {
-		t.Fatal(out, errOut, exit)
+		t.Fatalf(`planed restore: got stdout %q, stderr %q, exit %v; want exit 0, stdout containing "work again" and containing "ago, audit entry"`, out, errOut, exit)
 	}
 	p.start()
 	b.mustCheck(running)
 	if left, _ := filepath.Glob(filepath.Join(p.dir, ".restore-*")); len(left) > 0 {
-		t.Error(left)
+		t.Errorf("left = %v, want nothing", left)
 	}
 }

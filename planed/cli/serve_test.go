@@ -42,7 +42,7 @@ func TestServeNotifiesSystemd(t *testing.T) {
 	expect("READY=1")
 	expect("WATCHDOG=1")
 	if code := p.term(); code != 0 {
-		t.Fatal(code)
+		t.Fatalf("term: got %v, want 0", code)
 	}
 	expect("STOPPING=1")
 }
@@ -94,7 +94,7 @@ func TestPlanePresentsPinnedRootAndRequiresTLS13(t *testing.T) {
 	t.Parallel()
 	p := newPlane(t)
 	if chain := p.presented(); len(chain) != 3 || chain[2] != p.pin {
-		t.Errorf("%v", chain)
+		t.Errorf("presented: got %v, want 3 entries and chain[2] = %v", chain, p.pin)
 	}
 	_, err := tls.Dial("tcp", "127.0.0.1"+p.url[strings.LastIndex(p.url, ":"):], &tls.Config{InsecureSkipVerify: true, MaxVersion: tls.VersionTLS12})
 	if err == nil {
@@ -128,13 +128,13 @@ func TestSIGHUPReloadsCertificate(t *testing.T) {
 	p := initPlane(t, filepath.Join(t.TempDir(), "data"), "--tls-cert", filepath.Join(dir, "cert"), "--tls-key", filepath.Join(dir, "key"))
 	p.start()
 	if got := p.presented()[0]; got != first {
-		t.Fatal(got)
+		t.Fatalf("got %v, want %v", got, first)
 	}
 	os.WriteFile(filepath.Join(dir, "cert"), []byte("torn"), 0o600)
 	p.cmd.Process.Signal(syscall.SIGHUP)
 	p.until("the bad certificate is refused", func() bool { return strings.Contains(p.log.String(), "cannot reload the certificate") })
 	if got := p.presented()[0]; got != first {
-		t.Fatal(got)
+		t.Fatalf("got %v, want %v", got, first)
 	}
 	second := writeCert(t, dir)
 	p.cmd.Process.Signal(syscall.SIGHUP)
@@ -153,9 +153,9 @@ func TestOnlyMetricsListenerServesMetrics(t *testing.T) {
 	var b bytes.Buffer
 	b.ReadFrom(resp.Body)
 	if !strings.Contains(b.String(), "fleet_machines 0") {
-		t.Error(b.String())
+		t.Errorf(`got %q, want text containing "fleet_machines 0"`, b.String())
 	}
 	if resp, err := p.machineHTTP().Get(p.url + "/metrics"); err != nil || resp.StatusCode != http.StatusNotFound {
-		t.Error(resp, err)
+		t.Errorf(`Get(p.url + "/metrics"): got resp %v, error %v; want status 404 and no error`, resp, err)
 	}
 }

@@ -93,7 +93,7 @@ func TestInvalidStatementsAreRefused(t *testing.T) { // R26, R37
 		t.Run(name, func(t *testing.T) { refusedWith(t, err, try.code, try.words) })
 	}
 	if r, err := c.MaterialRotation(t.Context(), wire.MaterialURL); err != nil || r.State != wire.RotationIdle || r.Next != 2 || r.Value != p.url || len(r.Planes) != 1 {
-		t.Fatalf("%+v, %v", r, err)
+		t.Fatalf("MaterialRotation: got %+v, error %v; want an idle rotation at the original URL, with 2 as the next version", r, err)
 	}
 }
 
@@ -113,7 +113,7 @@ func TestNextStatementIsAboveVersionsOfMachines(t *testing.T) { // R26
 		b.admit(c, name)
 		body := `{"lifecycle":{"state":"running","reason":null},"readiness":null,"have":{"url":` + have + `}}`
 		if status, _, err := b.post(wire.PathCheck, b.secret, body); err != nil || status != http.StatusOK {
-			t.Fatal(status, err)
+			t.Fatalf("request to PathCheck: got status %v, error %v; want status 200 and no error", status, err)
 		}
 	}
 	next := func() int64 {
@@ -133,7 +133,7 @@ func TestNextStatementIsAboveVersionsOfMachines(t *testing.T) { // R26
 	refusedWith(t, err, wire.CodeConflict, "the next version is 41")
 	r, err := c.SteerRotation(t.Context(), wire.MaterialURL, begins(t, key, wire.NamespaceMaterial, p.moves(41, to)))
 	if err != nil || r.To != 41 || r.Next != 42 {
-		t.Fatalf("%+v, %v", r, err)
+		t.Fatalf("SteerRotation: got %+v, error %v; want To = 41, Next = 42 and no error", r, err)
 	}
 	// A machine can report any version, but fleet must still be able to sign the next one.
 	reports("liar", "2147483647")
@@ -190,7 +190,7 @@ func TestURLRotationSurvivesKillAtEveryStep(t *testing.T) { // R26
 		return status, a
 	}
 	if status, a := check(old, 0); status != http.StatusOK || len(a.Want) != 0 {
-		t.Fatal(status, a)
+		t.Fatalf("check(old, 0): got status %v, %+v; want status 200 and empty Want", status, a)
 	}
 	req := begins(t, key, wire.NamespaceMaterial, p.moves(2, to))
 	if _, err := c.SteerRotation(t.Context(), wire.MaterialURL, req); err != nil {
@@ -198,7 +198,7 @@ func TestURLRotationSurvivesKillAtEveryStep(t *testing.T) { // R26
 	}
 	again()
 	if r := state(); r.Step != wire.StepWiden || !strings.Contains(r.Waiting, to) {
-		t.Fatalf("%+v", r)
+		t.Fatalf("state: got %+v, want Step = wire.StepWiden and Waiting containing %q", r, to)
 	}
 	if _, a := check(old, 0); a.Want[wire.MaterialURL] != 0 {
 		t.Fatal("machines are sent to a URL that no person has reached")
@@ -212,38 +212,38 @@ func TestURLRotationSurvivesKillAtEveryStep(t *testing.T) { // R26
 	})
 	again()
 	if status, a := check(old, 0); status != http.StatusOK || a.Want[wire.MaterialURL] != 2 {
-		t.Fatal(status, a)
+		t.Fatalf("check(old, 0): got status %v, %+v; want status 200 and a.Want[wire.MaterialURL] = 2", status, a)
 	}
 	if r := state(); len(r.Stragglers) != 1 || r.Stragglers[0].Name != "box" || r.Stragglers[0].Version != 0 {
-		t.Fatalf("%+v", r)
+		t.Fatalf(`state: got %+v, want 1 entry in Stragglers, r.Stragglers[0].Name = "box" and r.Stragglers[0].Version = 0`, r)
 	}
 	if status, a := check(to, 2); status != http.StatusOK || a.Want[wire.MaterialURL] != 0 {
-		t.Fatal(status, a)
+		t.Fatalf("check(to, 2): got status %v, %+v; want status 200 and a.Want[wire.MaterialURL] = 0", status, a)
 	}
 	p.until("the step is prove", func() bool { check(to, 2); return state().Step != wire.StepRoll })
 	again()
 	p.until("the rotation is done", func() bool { check(to, 2); return state().State == wire.RotationDone })
 	again()
 	if r := state(); r.Version != 2 || r.Value != to || len(r.Planes) != 2 {
-		t.Fatalf("%+v", r)
+		t.Fatalf("state: got %+v, want Version = 2, Value = %v and 2 Planes", r, to)
 	}
 	// A machine that slept through the rotation is refused at the old URL, but can still fetch the new URL from
 	// there.
 	if status, _ := check(old, 0); status != http.StatusUnauthorized {
-		t.Fatal(status)
+		t.Fatalf("check(old, 0): got status %v, want status 401", status)
 	}
 	m, want := b.material(old, wire.MaterialURL, 0)
 	if m != nil || want != 2 {
-		t.Fatal(m, want)
+		t.Fatalf("URL statement: got %v, want %v; want none, and version 2 requested", m, want)
 	}
 	if m, _ = b.material(old, wire.MaterialURL, 2); m == nil || m.Value != req.Statement || m.Signature != req.Signature {
-		t.Fatalf("%+v", m)
+		t.Fatalf("material(old, wire.MaterialURL, 2): got %+v, want anything but nil, Value = %v and Signature = %v", m, req.Statement, req.Signature)
 	}
 	// People can log in at both URLs.
 	for _, url := range []string{old, to} {
 		p.url = url
 		if _, err := p.login(key, ""); err != nil {
-			t.Error(url, err)
+			t.Errorf(`login(key, "") failed: url %v, %v`, url, err)
 		}
 	}
 	p.url = old

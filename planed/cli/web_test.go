@@ -36,7 +36,7 @@ func TestPersonApprovesMachineOnWebPage(t *testing.T) { // R7
 	}
 	l, err := owner.WebLink(t.Context())
 	if err != nil || !strings.HasPrefix(l.URL, p.url+wire.PathSignInPage+"?link=fl_") {
-		t.Fatal(l.URL, err)
+		t.Fatalf("WebLink: got URL %q, error %v; want a sign-in link at the plane", l.URL, err)
 	}
 	pool := x509.NewCertPool()
 	pool.AppendCertsFromPEM([]byte(p.roots))
@@ -63,14 +63,14 @@ func TestPersonApprovesMachineOnWebPage(t *testing.T) { // R7
 		t.Helper()
 		m := regexp.MustCompile(`name="token" value="([0-9a-f]+)"`).FindStringSubmatch(page)
 		if m == nil {
-			t.Fatal(page)
+			t.Fatalf("page: got %v, want a match for the form's pattern", page)
 		}
 		return m[1]
 	}
 	link := strings.SplitN(l.URL, "link=", 2)[1]
 	page := read(browser.PostForm(p.url+wire.PathSignInPage, url.Values{"link": {link}, "token": {field(read(browser.Get(l.URL)))}}))
 	if !strings.Contains(page, "Signed in as") || !strings.Contains(page, "dana") {
-		t.Fatal(page)
+		t.Fatalf(`read: got %q, want text containing "Signed in as" and containing "dana"`, page)
 	}
 	token := field(page)
 
@@ -90,10 +90,10 @@ func TestPersonApprovesMachineOnWebPage(t *testing.T) { // R7
 	}
 	code, poll := apply()
 	if page := read(browser.PostForm(p.url+"/approve/look", url.Values{"token": {token}, "code": {code}})); !strings.Contains(page, "They have not been verified") || !strings.Contains(page, "ops") {
-		t.Fatal(page)
+		t.Fatalf(`read: got %q, want text containing "They have not been verified" and containing "ops"`, page)
 	}
 	if page := decide(code, "approve"); !strings.Contains(page, "Admitted") {
-		t.Fatal(page)
+		t.Fatalf(`decide(code, "approve"): got %q, want text containing "Admitted"`, page)
 	}
 	denied, deniedPoll := apply()
 	decide(denied, "deny")
@@ -110,12 +110,12 @@ func TestPersonApprovesMachineOnWebPage(t *testing.T) { // R7
 		t.Helper()
 		out, err := exec.Command(curl, "-sS", "-i", "--cacert", roots, "-X", "POST", "-H", "Authorization: Bearer "+bearer, "-d", body, p.url+path).CombinedOutput()
 		if err != nil {
-			t.Fatal(err, string(out))
+			t.Fatalf("POST -H failed: %v, output: %s", err, string(out))
 		}
 		return regexp.MustCompile(`(?m)^Date: .*\r\n`).ReplaceAllString(string(out), "")
 	}
 	if out := ask(poll.Reveal(), wire.PathEnrollPoll, ""); !strings.Contains(out, `"approved"`) || strings.Contains(out, "fm_") {
-		t.Fatal(out)
+		t.Fatalf(`request to PathEnrollPoll: got %q, want text containing '"approved"' and without "fm_"`, out)
 	}
 	person := p.session(t, key)
 	seen := map[string][]string{}

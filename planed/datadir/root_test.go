@@ -136,7 +136,7 @@ func TestRootReplacementSurvivesCrashAtEveryStep(t *testing.T) { // R26, R27
 				t.Fatalf("after step %d: %d trusted", n, len(got.Trusted()))
 			}
 			if err := mend(cut); err != nil {
-				t.Fatal(n, err)
+				t.Fatalf("mend(cut) failed: %v, %v", n, err)
 			}
 			verifies(cut, root, old)
 			got := authority(t, cut)

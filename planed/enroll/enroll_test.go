@@ -67,7 +67,7 @@ func TestNewCodeIsUniform(t *testing.T) {
 	for range n {
 		c := NewCode()
 		if got, ok := wire.NormalCode(c); !ok || got != c || seen[c] {
-			t.Fatal(c)
+			t.Fatalf("NormalCode: got %v, want a new code in normal form", c)
 		}
 		seen[c] = true
 		for _, r := range c {
@@ -91,7 +91,7 @@ func TestNormalFormOfTypedCode(t *testing.T) {
 		"ABCD-EFG": "", "ABCD-EFGHJ": "", "ABCD-EFGU": "", "ABCD.EFGH": "", "": "", "ÀBCDEFGH": "", strings.Repeat("-", 65): "", "--------": "",
 	} {
 		if got, ok := wire.NormalCode(typed); ok != (want != "") || ok && got != want {
-			t.Errorf("%q: %q %v", typed, got, ok)
+			t.Errorf("%q: NormalCode: got %q, %v; want the normal form of this case", typed, got, ok)
 		}
 	}
 }
@@ -101,7 +101,7 @@ func TestMalformedCodeMatchesNoCode(t *testing.T) {
 	b, normal, fine := Digest("abcdefgh")
 	c, _, _ := Digest("ABCD EFGH")
 	if ok || !fine || normal != "ABCDEFGH" || a == b || b != c {
-		t.Fatal(a, b, c)
+		t.Fatalf("digests: got %v, %v, %v; want equal for equivalent codes and different for a malformed one", a, b, c)
 	}
 }
 
@@ -115,7 +115,7 @@ func FuzzNormalCode(f *testing.F) {
 			return
 		}
 		if len(c) != wire.CodeLength || strings.Trim(c, wire.CodeAlphabet) != "" {
-			t.Fatalf("%q: %q", s, c)
+			t.Fatalf("%q: NormalCode: got %q, want a full-length code from the alphabet", s, c)
 		}
 		for _, again := range []string{c, wire.ShowCode(c), strings.ToLower(wire.ShowCode(c))} {
 			if d, ok := wire.NormalCode(again); !ok || d != c {
@@ -131,7 +131,7 @@ func FuzzReport(f *testing.F) {
 		r := Report(wire.EnrollReport{Host: host, Account: account, ServiceManager: manager, Scope: manager})
 		for _, s := range []string{r.Host, r.Account, r.ServiceManager, r.Scope} {
 			if len([]rune(s)) > 255 || strings.ContainsAny(s, "\x1b\x00\n") {
-				t.Errorf("%q", s)
+				t.Errorf("reported text: got %q, want at most 255 characters and no control characters", s)
 			}
 		}
 	})

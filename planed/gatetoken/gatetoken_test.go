@@ -110,7 +110,7 @@ func TestEmptyOrEqualSecondaryCountsAsNone(t *testing.T) { // R26
 			}
 			primary, secondary := f.Holdings()
 			if secondary != nil || primary.Version != 1 || primary.Digest != secret.Of(oldValue).Digest() {
-				t.Fatalf("%+v, %+v", primary, secondary)
+				t.Fatalf("Holdings: got primary %+v, secondary %+v; want only the primary token at version 1", primary, secondary)
 			}
 		})
 	}
@@ -218,7 +218,7 @@ func TestMakeTwiceReturnsSameToken(t *testing.T) { // R26
 		t.Fatalf("%+v after %+v: %v", again, first, err)
 	}
 	if st, err := os.Stat(s); err != nil || st.Mode().Perm() != 0o600 {
-		t.Fatalf("%v, %v", st, err)
+		t.Fatalf("os.Stat(s): got %v, error %v; want mode 0600 and no error", st, err)
 	}
 }
 
@@ -239,7 +239,7 @@ func TestEraseLeavesOneVersion(t *testing.T) { // R26
 		}
 		tok, err := read(p)
 		if err != nil || tok.version != keep || !g.Only(keep) {
-			t.Fatalf("%+v, %v", tok, err)
+			t.Fatalf("read(p): got tok %+v, error %v; want only the kept version", tok, err)
 		}
 		if _, err := os.Stat(s); !os.IsNotExist(err) {
 			t.Fatalf("the secondary is there: %v", err)
@@ -264,7 +264,7 @@ func TestProveFailsDuringOutage(t *testing.T) { // R26
 	} {
 		m := Material{Gate: g, Present: func(_ context.Context, v string) (bool, error) { return test.refuses[v], test.err }}
 		if err := m.Prove(t.Context(), 1); (err == nil) != test.good {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("%s: Prove(1): got %v, want an error only during an outage", name, err)
 		}
 	}
 }
@@ -273,20 +273,20 @@ func TestRefusalCountRestartsAfterPause(t *testing.T) { // R22
 	var r Refusals
 	at := time.Unix(1000, 0)
 	if n, since := r.Now(at, time.Minute); n != 0 || !since.IsZero() {
-		t.Fatal(n, since)
+		t.Fatalf("refusals: got %v, since %v; want none", n, since)
 	}
 	for i := range 3 {
 		r.Add(at.Add(time.Duration(i)*time.Second), time.Minute)
 	}
 	if n, since := r.Now(at.Add(time.Minute), time.Minute); n != 3 || !since.Equal(at) {
-		t.Fatal(n, since)
+		t.Fatalf("refusals: got %v, since %v; want 3 since the first", n, since)
 	}
 	if n, _ := r.Now(at.Add(time.Hour), time.Minute); n != 0 {
 		t.Fatal("the count never restarts")
 	}
 	r.Add(at.Add(time.Hour), time.Minute)
 	if n, since := r.Now(at.Add(time.Hour), time.Minute); n != 1 || !since.Equal(at.Add(time.Hour)) {
-		t.Fatal(n, since)
+		t.Fatalf("refusals: got %v, since %v; want 1 since the pause", n, since)
 	}
 }
 

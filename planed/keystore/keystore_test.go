@@ -25,7 +25,7 @@ func TestOpenPrivateFile(t *testing.T) { // R24
 	}
 	for _, name := range []string{path, "file:" + path} {
 		if k, err := Open(t.Context(), name); err != nil || !key.PublicKey.Equal(k.Public()) {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("%s: Open: got %v, want the key in the file", name, err)
 		}
 	}
 	if err := os.Chmod(path, 0o644); err != nil {
@@ -39,6 +39,6 @@ func TestOpenPrivateFile(t *testing.T) { // R24
 func TestPINInURIIsRefused(t *testing.T) { // R1
 	_, err := Open(t.Context(), "pkcs11:token=t;object=k?module-path=/m&pin-value=5678")
 	if err == nil || fault.Of(err).Exit != fault.Usage || strings.Contains(err.Error(), "5678") {
-		t.Error(err)
+		t.Errorf(`Open: got %v, want an error with exit fault.Usage and an error without "5678"`, err)
 	}
 }

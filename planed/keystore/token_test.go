@@ -34,7 +34,7 @@ func TestKeyInTokenSignsCertificates(t *testing.T) {
 	}
 	t.Setenv("SOFTHSM2_CONF", conf)
 	if out, err := exec.Command("softhsm2-util", "--init-token", "--free", "--label", "fleet", "--so-pin", "1234", "--pin", "5678").CombinedOutput(); err != nil {
-		t.Fatalf("%s", out)
+		t.Fatalf("softhsm2-util failed: %s", out)
 	}
 	uri := fmt.Sprintf("pkcs11:token=fleet;object=intermediate;id=%%01?module-path=%s&pin-source=%s", module, pin)
 	if _, err := Open(t.Context(), uri); err == nil {
@@ -53,7 +53,7 @@ func TestKeyInTokenSignsCertificates(t *testing.T) {
 		t.Fatal(err)
 	}
 	if again, err = Open(t.Context(), named); err != nil || !key.Public().(*ecdsa.PublicKey).Equal(again.Public()) {
-		t.Fatal(err)
+		t.Fatalf("Open: got %v, want the same key as before", err)
 	}
 	rootKey, err := ca.NewKey()
 	if err != nil {

@@ -99,7 +99,7 @@ func TestVerifyAcceptsAllSupportedKeyTypes(t *testing.T) { // R37
 	for name, key := range keys(t) {
 		got, err := v.Verify(request(t, key, v.Challenge().Nonce, plane, wire.NamespaceLogin))
 		if err != nil || got.Fingerprint != ssh.FingerprintSHA256(key.PublicKey()) {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("%s: Verify: got %v, want the signer's fingerprint", name, err)
 		}
 	}
 }
@@ -163,7 +163,7 @@ func TestUsedNoncesAreCountedPerKey(t *testing.T) {
 	for i := range max(maxUsed, 100_000) { // one signature can transfer 100,000 machines, and each of them uses the nonce once
 		busy.path = fmt.Sprint(i)
 		if err := v.Use(busy); err != nil {
-			t.Fatal(i, err)
+			t.Fatalf("Use failed: %v, %v", i, err)
 		}
 	}
 	busy.path = "one more"
@@ -191,7 +191,7 @@ func TestShortRSAIsRefused(t *testing.T) {
 	}
 	v, _ := newVerifier()
 	if _, err := v.Verify(request(t, signerOf(t, rs), v.Challenge().Nonce, plane, wire.NamespaceLogin)); !errors.Is(err, ErrKey) {
-		t.Fatal(err)
+		t.Fatalf("Verify: got %v, want ErrKey", err)
 	}
 }
 
@@ -205,7 +205,7 @@ func TestLimiterForgetsSources(t *testing.T) { // R18
 		}
 	}
 	if wait := l.Fail("192.0.2.1:9"); wait != limitWindow {
-		t.Fatal(wait)
+		t.Fatalf(`Fail("192.0.2.1:9"): got %v, want %v`, wait, limitWindow)
 	}
 	if wait := l.Fail("192.0.2.2:1"); wait != 0 {
 		t.Fatal("another source is limited:", wait)
@@ -219,7 +219,7 @@ func TestLimiterForgetsSources(t *testing.T) { // R18
 		l.Fail(fmt.Sprintf("10.%d.%d.%d:1", i>>16, i>>8&255, i&255))
 	}
 	if len(l.window) > limitSources {
-		t.Fatal(len(l.window))
+		t.Fatalf("got %v, want at most %v", len(l.window), limitSources)
 	}
 }
 

@@ -38,7 +38,7 @@ func TestCustomFactsDoNotCrowdOutBuiltInOnes(t *testing.T) {
 		reported[fmt.Sprint("a", i)] = "x"
 	}
 	if got := facts(reported); len(got) != wire.MaxCustomFacts+1 || got[wire.FactKernel] == "" {
-		t.Error(got)
+		t.Errorf("facts(reported): got %v, want the kernel and a full set of custom facts", got)
 	}
 }
 

@@ -16,7 +16,7 @@ func newRow(t *testing.T) (*Row, secret.Digest) {
 	d := secret.New("fm_").Digest()
 	r, ev := New(wire.NewMachineID(), Admission{By: By{Actor: "person:dana", Person: "dana"}, Installation: secret.New("").Digest(), Credential: d}, t0)
 	if len(ev) != 1 || ev[0].Action != "machine.admit" {
-		t.Fatal(ev)
+		t.Fatalf(`New: got %v, want 1 entry and ev[0].Action = "machine.admit"`, ev)
 	}
 	return r, d
 }
@@ -82,15 +82,15 @@ func TestLifecycleIsStoppedOnlyAfterCheckThatSaysSo(t *testing.T) { // R12
 	r, d := newRow(t)
 	state := func(now time.Time) string { return r.View(p, e, now).Lifecycle.State }
 	if got := state(t0); got != wire.LifecycleNever {
-		t.Error(got)
+		t.Errorf("state(t0): got %v, want wire.LifecycleNever", got)
 	}
 	hear(t, r, d, 1, t0, body(wire.SaidRunning))
 	if got := state(t0.Add(time.Minute)); got != wire.LifecycleRunning {
-		t.Error(got)
+		t.Errorf("state: got %v, want wire.LifecycleRunning", got)
 	}
 	v := r.View(p, e, t0.Add(time.Hour))
 	if v.Lifecycle.State != wire.LifecycleUnknown || *v.Lifecycle.Said != wire.SaidRunning || !v.Lifecycle.Since.Equal(t0.Add(2*time.Minute)) || v.Presence != wire.Absent {
-		t.Errorf("%+v", v.Lifecycle)
+		t.Errorf("View: got %+v, want an unknown state for an absent machine that last reported running", v.Lifecycle)
 	}
 	stop := body(wire.SaidStopping)
 	reason := wire.ReasonUpdate
@@ -98,18 +98,18 @@ func TestLifecycleIsStoppedOnlyAfterCheckThatSaysSo(t *testing.T) { // R12
 	hear(t, r, d, 2, t0.Add(time.Hour), stop)
 	for _, now := range []time.Time{t0.Add(time.Hour), t0.Add(48 * time.Hour)} {
 		if v := r.View(p, e, now); v.Lifecycle.State != wire.LifecycleStopped || *v.Lifecycle.Reason != "update" || v.Accepting {
-			t.Errorf("%+v", v.Lifecycle)
+			t.Errorf(`View: got %+v, want Lifecycle.State = wire.LifecycleStopped, *v.Lifecycle.Reason = "update" and Accepting = false`, v.Lifecycle)
 		}
 	}
 	hear(t, r, d, 3, t0.Add(49*time.Hour), body(wire.SaidRunning))
 	if got := state(t0.Add(49 * time.Hour)); got != wire.LifecycleRunning {
-		t.Error(got)
+		t.Errorf("state: got %v, want wire.LifecycleRunning", got)
 	}
 	odd := "whatever\x1b[2J"
 	stop.Lifecycle.Reason = &odd
 	hear(t, r, d, 4, t0.Add(50*time.Hour), stop)
 	if r.Told.Reason != wire.ReasonSignal {
-		t.Error(r.Told.Reason)
+		t.Errorf("Told.Reason = %v, want wire.ReasonSignal", r.Told.Reason)
 	}
 }
 
@@ -118,24 +118,24 @@ func TestCheckWithoutReadinessKeepsBlockers(t *testing.T) { // R15
 	r, d := newRow(t)
 	hear(t, r, d, 1, t0, wire.CheckBody{Lifecycle: wire.Lifecycle{State: wire.SaidRunning}})
 	if v := r.View(p, e, t0); v.Readiness.State != wire.ReadinessUnknown || v.Accepting {
-		t.Errorf("%+v", v.Readiness)
+		t.Errorf("View(p, e, t0): got %+v, want Readiness.State = wire.ReadinessUnknown and Accepting = false", v.Readiness)
 	}
 	hear(t, r, d, 2, t0.Add(time.Second), body(wire.SaidRunning, wire.Blocker{Code: "disk_floor"}, wire.Blocker{Code: "clock_skew", Severity: "warn"}))
 	hear(t, r, d, 3, t0.Add(2*time.Second), wire.CheckBody{Lifecycle: wire.Lifecycle{State: wire.SaidRunning}})
 	if v := r.View(p, e, t0.Add(3*time.Second)); v.Readiness.State != wire.Blocked || len(v.Readiness.Blockers) != 2 || !v.Readiness.At.Equal(t0.Add(time.Second)) {
-		t.Errorf("%+v", v.Readiness)
+		t.Errorf("View: got %+v, want both blockers kept with their time", v.Readiness)
 	}
 	hear(t, r, d, 4, t0.Add(9*time.Second), body(wire.SaidRunning, wire.Blocker{Code: "clock_skew", Severity: "warn"}, wire.Blocker{Code: "memory_floor", Severity: "warn"}))
 	v := r.View(p, e, t0.Add(9*time.Second))
 	if v.Readiness.State != wire.Ready || !v.Accepting {
-		t.Errorf("%+v", v.Readiness)
+		t.Errorf("View: got %+v, want Readiness.State = wire.Ready and Accepting = true", v.Readiness)
 	}
 	if s := v.Readiness.Blockers; !s[0].Since.Equal(t0.Add(time.Second)) || !s[1].Since.Equal(t0.Add(9*time.Second)) {
 		t.Errorf("since: %+v", s)
 	}
 	hear(t, r, d, 5, t0.Add(10*time.Second), body(wire.SaidRunning))
 	if v := r.View(p, e, t0.Add(10*time.Second)); v.Readiness.State != wire.Ready || len(v.Readiness.Blockers) != 0 || v.Readiness.Blockers == nil {
-		t.Errorf("%+v", v.Readiness)
+		t.Errorf("View: got %+v, want Readiness.State = wire.Ready, no Readiness.Blockers and Readiness.Blockers set", v.Readiness)
 	}
 }
 
@@ -147,12 +147,12 @@ func TestAgentsOwnBlockerBeforeProbesKeepsOthers(t *testing.T) { // R15
 	own.Own = []string{"listener_unusable"}
 	hear(t, r, d, 2, t0.Add(time.Second), own)
 	if v := r.View(p, e, t0.Add(time.Second)).Readiness; v.State != wire.Blocked || len(v.Blockers) != 2 || !v.At.Equal(t0) {
-		t.Errorf("%+v", v)
+		t.Errorf("readiness: got %+v, want both blockers and the original time", v)
 	}
 	own.Readiness = nil // the listener works again, so agentd reports no blocker
 	hear(t, r, d, 3, t0.Add(2*time.Second), own)
 	if v := r.View(p, e, t0.Add(2*time.Second)).Readiness; v.State != wire.Blocked || len(v.Blockers) != 1 || v.Blockers[0].Code != "disk_floor" {
-		t.Errorf("%+v", v)
+		t.Errorf(`got %+v, want State = wire.Blocked, 1 entry in Blockers and v.Blockers[0].Code = "disk_floor"`, v)
 	}
 }
 
@@ -166,11 +166,11 @@ func TestReportedTextIsCleaned(t *testing.T) { // R13, R18
 	b.Boot = "fe80::1%eth0"
 	hear(t, r, d, 1, t0, b)
 	if len(r.Told.Blockers) != maxBlockers || len(r.Told.Version) != maxWord || r.Told.Boot != "[address]" {
-		t.Errorf("%d %d %q", len(r.Told.Blockers), len(r.Told.Version), r.Told.Boot)
+		t.Errorf(`got %d, %d, Told.Boot %q; want len(r.Told.Blockers) = %v, len(r.Told.Version) = %v and Told.Boot = "[address]"`, len(r.Told.Blockers), len(r.Told.Version), r.Told.Boot, maxBlockers, maxWord)
 	}
 	x := r.Told.Blockers[0]
 	if x.Code != "odd_code_" || strings.ContainsAny(x.Detail, "\x1b\n") || len([]rune(x.Detail)) > maxText || strings.Contains(x.Remedy, "192.0.2.9") || x.Severity != wire.SeverityBlock {
-		t.Errorf("%+v", x)
+		t.Errorf("blocker: got %+v, want a cleaned code, detail and remedy, with severity block", x)
 	}
 }
 
@@ -206,7 +206,7 @@ func TestTombstoneDropsReportedData(t *testing.T) { // R23
 		t.Fatal(err)
 	}
 	if r.Labels != nil || r.Told.Version != "" || len(r.Told.Blockers) != 0 || !r.Installation.IsZero() || r.Gone() == nil {
-		t.Errorf("%+v", r)
+		t.Errorf("tombstone: got %+v, want no labels or reported data", r)
 	}
 }
 
@@ -243,10 +243,10 @@ func TestClockJumpOfPlaneKeepsPresence(t *testing.T) { // R9, R19
 func TestSmallClockCorrectionDoesNotCountAsRestart(t *testing.T) {
 	e := Epoch{Opened: t0}
 	if got := e.afterParts(t0, time.Hour+5*time.Second, time.Hour); got != e {
-		t.Errorf("%+v", got)
+		t.Errorf("afterParts: got %+v, want %+v", got, e)
 	}
 	now := time.Now()
 	if got := e.After(now, now.Add(48*time.Hour)); got != e {
-		t.Errorf("%+v", got)
+		t.Errorf("After: got %+v, want %+v", got, e)
 	}
 }

@@ -162,7 +162,7 @@ func TestRowMatchesModel(t *testing.T) { // R20
 				s := secret.New("fm_")
 				changed, err := row.Rotate(int64(current+1), s.Digest())
 				if !changed || err != nil {
-					t.Fatal(changed, err)
+					t.Fatalf("Rotate: got changed %v, error %v; want changed = true and no error", changed, err)
 				}
 				if staged {
 					secrets[len(secrets)-1] = s
@@ -173,10 +173,10 @@ func TestRowMatchesModel(t *testing.T) { // R20
 			"rotate wrong": func(t *rapid.T) {
 				gen := rapid.SampledFrom([]int{-1, 0, current, current + 2, current + 7}).Draw(t, "generation")
 				if _, err := row.Rotate(int64(gen), secret.New("").Digest()); err != ErrGeneration {
-					t.Fatal(err)
+					t.Fatalf("Rotate: got %v, want err %v", err, ErrGeneration)
 				}
 				if _, err := row.Rotate(int64(current+1), secret.Digest{}); err != ErrNoDigest {
-					t.Fatal(err)
+					t.Fatalf("Rotate: got %v, want err %v", err, ErrNoDigest)
 				}
 			},
 			"use": func(t *rapid.T) {
@@ -215,24 +215,24 @@ func TestAdmitKeepsProvenCredential(t *testing.T) { // R6, R23
 	a, b, c := secret.New("fm_").Digest(), secret.New("fm_").Digest(), secret.New("fm_").Digest()
 	row := Make(a)
 	if got := row.Admit(a); got != Same {
-		t.Error(got)
+		t.Errorf("Admit: got %v, want %v", got, Same)
 	}
 	if got := row.Admit(b); got != Replaced || row.Judge(a) != Unknown || row.Judge(b) != Current || row.Generation != 1 {
-		t.Error(got, row)
+		t.Errorf("Admit: got %v, row %v; want the credential replaced at generation 1", got, row)
 	}
 	row.Use(b)
 	if got := row.Admit(c); got != Living || row.Judge(c) != Unknown {
-		t.Error(got, row)
+		t.Errorf("Admit: got %v, row %v; want the proven credential kept", got, row)
 	}
 	if got := row.Admit(b); got != Same {
-		t.Error(got)
+		t.Errorf("Admit: got %v, want %v", got, Same)
 	}
 }
 
 func TestNobodyAcceptsNoSecret(t *testing.T) { // R24
 	for _, d := range []secret.Digest{{}, (secret.Text{}).Digest(), secret.New("fm_").Digest()} {
 		if st := Nobody.Judge(d); st != Unknown {
-			t.Errorf("%v: %d", d, st)
+			t.Errorf("%v: Judge: got %d, want %v", d, st, Unknown)
 		}
 	}
 }

@@ -27,7 +27,7 @@ func TestFailureShowsStartOfStandardError(t *testing.T) {
 	p := script(t, `echo "$FLEET_EVENT,$FLEET_SUMMARY,$NOTIFY_SOCKET," >&2; yes | head -c 1000000 >&2; exit 3`)
 	err := p.Send(t.Context(), &wire.Notification{Event: wire.NotifyAbsent, Summary: "web is absent"})
 	if err == nil || !strings.HasPrefix(err.Error(), "exit status 3: machine.absent,web is absent,,") || len(err.Error()) > 4*maxStderr || strings.Contains(err.Error(), "\n") {
-		t.Fatalf("%.200v", err)
+		t.Fatalf("Send: got %.200v, want one short line with the exit status and the start of stderr", err)
 	}
 }
 
@@ -48,7 +48,7 @@ func TestHangingProgramIsKilledWithItsChildren(t *testing.T) {
 	cancel()
 	io.Copy(io.Discard, child) // returns when the child has ended
 	if err := <-done; !errors.Is(err, context.Canceled) {
-		t.Fatal(err)
+		t.Fatalf("got %v, want context.Canceled", err)
 	}
 }
 

@@ -123,7 +123,7 @@ func TestGuardSurvivesStorage(t *testing.T) {
 	var e Entry
 	b, _ := o.Entry().MarshalBinary()
 	if err := e.UnmarshalBinary(b); err != nil || !e.Hidden {
-		t.Fatal(e, err)
+		t.Fatalf("UnmarshalBinary: got %+v, error %v; want Hidden = true and no error", e, err)
 	}
 	e.Attach(stored.Terms)
 	stored.Attach(stored.Terms)

@@ -47,7 +47,7 @@ func TestRepeatedReportChangesNothing(t *testing.T) { // R38
 	report(t, o, wire.OrderReport{State: wire.OrderRunning}, wire.OrderDone)
 	report(t, o, wire.OrderReport{State: wire.OrderRefused, Code: "expired"}, wire.OrderDone)
 	if o.Exit == nil || *o.Exit != 3 {
-		t.Error(o.Exit)
+		t.Errorf("got Exit %v, want anything but nil and *o.Exit = 3", o.Exit)
 	}
 }
 
@@ -116,7 +116,7 @@ func TestOnlySubmitterAndOwnersSeeOrder(t *testing.T) {
 	o := example(1) // mo submitted it for a machine of ola
 	for by, want := range map[string]bool{"mo": true, "ola": true, "eve": false, "": false} {
 		if got := o.Sees(machine.By{Person: by}); got != want {
-			t.Errorf("%q: %v", by, got)
+			t.Errorf("%q: Sees: got %v, want %v", by, got, want)
 		}
 	}
 	if !o.Sees(admin) {
@@ -184,11 +184,11 @@ func TestNextOrder(t *testing.T) { // R38
 func TestCheckAnnouncesOrdersThatCanStart(t *testing.T) {
 	for words, want := range map[string]bool{"plain": true, "alone": true, "back": true, "claimed": false, "claimed a,a": false, "claimed,alone": false, "claimed,plain": true} {
 		if got := Waiting(queue(strings.Split(words, ",")...)); got != want {
-			t.Errorf("%s: %v", words, got)
+			t.Errorf("%s: Waiting: got %v, want %v", words, got, want)
 		}
 	}
 	if wait := RetryIn(queue("back", "plain"), now); wait != time.Second {
-		t.Error(wait)
+		t.Errorf("RetryIn: got %v, want time.Second", wait)
 	}
 }
 
@@ -237,7 +237,7 @@ func TestLimitsOfUnfinishedOrders(t *testing.T) {
 		_, err := Admit(c.queue, example(1), mo, c.held)
 		var full *FullError
 		if c.words == "" && err != nil || c.words != "" && (!errors.As(err, &full) || !strings.Contains(err.Error(), c.words)) {
-			t.Errorf("%s: %v", c.name, err)
+			t.Errorf("%s: submitting an order: got %v, want a limit error only where this case expects one", c.name, err)
 		}
 	}
 }

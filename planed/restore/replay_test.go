@@ -46,7 +46,7 @@ func FuzzChain(f *testing.F) {
 			want = next
 		}
 		if want != c.head {
-			t.Fatal(want, c.head)
+			t.Fatalf("got %v, want want %v", want, c.head)
 		}
 	})
 }

@@ -35,7 +35,7 @@ func TestSignatureCounts(t *testing.T) {
 			ok = errors.As(err, want)
 		}
 		if !ok {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("%s: got %v, want ok = true", name, err)
 		}
 	}
 }

@@ -146,7 +146,7 @@ func TestRotationWaitsForEveryReplica(t *testing.T) { // R26
 	st.tally = Tally{All: 1, Behind: 1}
 	both()
 	if st.state.Run.Step != wire.StepRoll {
-		t.Fatalf("%+v", st.state.Run)
+		t.Fatalf("st.state.Run = %+v, want st.state.Run.Step = wire.StepRoll", st.state.Run)
 	}
 	st.tally = Tally{All: 1, Moved: 1}
 	both()
@@ -162,7 +162,7 @@ func TestRotationWaitsForEveryReplica(t *testing.T) { // R26
 	both()
 	both()
 	if st.state.Running() || st.state.Version != 2 || !a.Only(2) || !b.Only(2) {
-		t.Fatalf("%+v, %+v, %+v", st.state.Run, a, b)
+		t.Fatalf("rotation: got st.state.Run %+v, %+v, %+v; want it finished, with only version 2 on both replicas", st.state.Run, a, b)
 	}
 
 	// A plane that no longer runs does not block the next rotation.
@@ -170,7 +170,7 @@ func TestRotationWaitsForEveryReplica(t *testing.T) { // R26
 	a.makes = &three
 	ea.Steer(t.Context(), secret.Digest{}, func(s *State) ([]audit.Event, error) { return s.Start(Begin{By: "person:dana"}, now) })
 	if ea.Pass(t.Context()); st.state.Run.Step == wire.StepWiden {
-		t.Fatalf("%+v, %q", st.state.Run, ea.Problem())
+		t.Fatalf("got st.state.Run %+v, %q; want st.state.Run.Step other than wire.StepWiden", st.state.Run, ea.Problem())
 	}
 }
 
@@ -183,11 +183,11 @@ func TestRotationContinuesWhenValueCanBeWritten(t *testing.T) { // R26
 	e := replica(t, st, "a", h, &now)
 	e.Steer(t.Context(), secret.Digest{}, func(s *State) ([]audit.Event, error) { return s.Start(Begin{By: "person:dana"}, now) })
 	if !e.Pass(t.Context()) || st.state.Run.Step != wire.StepWiden || e.Problem() == "" || len(h.accepts) != 1 {
-		t.Fatalf("%+v, %q", st.state.Run, e.Problem())
+		t.Fatalf("rotation: got st.state.Run %+v, %q; want it held at the widen step with a problem", st.state.Run, e.Problem())
 	}
 	h.makes = &two
 	if e.Pass(t.Context()); st.state.Run.Step == wire.StepWiden || e.Problem() != "" {
-		t.Fatalf("%+v, %q", st.state.Run, e.Problem())
+		t.Fatalf("rotation: got st.state.Run %+v, %q; want it past the widen step without a problem", st.state.Run, e.Problem())
 	}
 }
 
@@ -204,6 +204,6 @@ func TestDrillReportsUnknownCallers(t *testing.T) { // R26
 	st.callers = []Caller{{Path: wire.PathEnroll, Uses: 1, Last: now.Add(-time.Second)}, {Path: wire.PathCheck, Uses: 1, Last: now.Add(-time.Hour)}}
 	e.Pass(t.Context())
 	if r := st.state.Run; !r.Back || len(r.Missed) != 2 || r.Missed[0] != "m_a" || r.Missed[1] != wire.PathEnroll {
-		t.Fatalf("%+v", r)
+		t.Fatalf("drill: got %+v, want a rollback that names m_a and the enrollment route", r)
 	}
 }

@@ -42,11 +42,11 @@ func TestStatementStartsOneRotation(t *testing.T) { // R26
 	}
 	var version *VersionError
 	if _, err := s.Start(Begin{Signing: &c}, t0); !errors.As(err, &version) || version.Next != 2 {
-		t.Fatal(err)
+		t.Fatalf("Start: got %v, want a version error that names 2 as the next", err)
 	}
 	s = begun(t, wire.StepRoll)
 	if s.Given() != b.Signed || s.Target() != 2 || s.Retiring() != 1 {
-		t.Fatalf("%+v", s.Run)
+		t.Fatalf("begun(wire.StepRoll): got %+v, want the signed statement, moving from 1 to 2", s.Run)
 	}
 	again := b
 	again.Signed.Signature = "another person's"
@@ -54,7 +54,7 @@ func TestStatementStartsOneRotation(t *testing.T) { // R26
 		t.Fatal("the same value joins", ev, err)
 	}
 	if _, err := s.Start(Begin{Signing: &c}, t0); !errors.Is(err, ErrOther) {
-		t.Fatal(err)
+		t.Fatalf("Start: got %v, want ErrOther", err)
 	}
 }
 
@@ -63,24 +63,24 @@ func TestStatementStartsOneRotation(t *testing.T) { // R26
 func TestAbortNeedsSignatureOnceMachinesMayHaveNewValue(t *testing.T) { // R26
 	s := begun(t, wire.StepRoll)
 	if _, err := s.Abort("person:dana", nil, t0); !errors.Is(err, ErrUnsigned) {
-		t.Fatal(err)
+		t.Fatalf(`Abort("person:dana", nil, t0): got %v, want ErrUnsigned`, err)
 	}
 	for _, wrong := range []Signing{says(2, "A"), says(4, "A"), says(1, "A")} {
 		var version *VersionError
 		if _, err := s.Abort("person:dana", &wrong, t0); !errors.As(err, &version) {
-			t.Fatal(wrong.Version, err)
+			t.Fatalf(`Abort("person:dana", &wrong, t0): got wrong.Version %v, error %v; want a version error`, wrong.Version, err)
 		}
 	}
 	elsewhere := says(3, "C")
 	if _, err := s.Abort("person:dana", &elsewhere, t0); !errors.Is(err, ErrOther) {
-		t.Fatal(err)
+		t.Fatalf("Abort: got %v, want ErrOther", err)
 	}
 	back := says(3, "A")
 	if _, err := s.Abort("person:dana", &back, t0); err != nil {
 		t.Fatal(err)
 	}
 	if s.Target() != 3 || s.Retiring() != 2 || s.Given() != back.Signed || !s.Moved(3) || !s.Moved(1) || !s.Moved(0) || s.Moved(2) {
-		t.Fatalf("%+v", s.Run)
+		t.Fatalf("after the abort: got %+v, want a signed move from 2 to 3, with only version 2 left to move", s.Run)
 	}
 	if !s.Accepts(3, back.Digest) || !s.Accepts(2, says(2, "B").Digest) {
 		t.Fatal("both values must be accepted while machines go back")
@@ -92,7 +92,7 @@ func TestAbortNeedsSignatureOnceMachinesMayHaveNewValue(t *testing.T) { // R26
 	s.Advance(Facts{Proved: true}, t0)
 	s.Advance(Facts{Erased: true}, t0)
 	if s.Running() || s.Version != 3 || s.Signed != back.Signed || s.High != 3 || s.Run.Outcome != wire.RotationAborted {
-		t.Fatalf("%+v %+v", s, s.Run)
+		t.Fatalf("after the abort: got %+v, Run %+v; want an aborted rotation at signed version 3", s, s.Run)
 	}
 	// Machines that slept during the whole rotation can still fetch the last
 	// statement.
@@ -104,6 +104,6 @@ func TestAbortNeedsSignatureOnceMachinesMayHaveNewValue(t *testing.T) { // R26
 func TestAbortNeedsNoSignatureBeforeRoll(t *testing.T) { // R26
 	s := begun(t, wire.StepWiden)
 	if _, err := s.Abort("person:dana", nil, t0); err != nil || s.Target() != 1 || s.Run.Step != wire.StepNarrow || !s.Given().IsZero() {
-		t.Fatalf("%+v, %v", s.Run, err)
+		t.Fatalf(`Abort("person:dana", nil, t0): got Run %+v, error %v; want narrowing to version 1 without a statement`, s.Run, err)
 	}
 }

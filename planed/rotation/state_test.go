@@ -23,7 +23,7 @@ func idle(t *testing.T) *State {
 	t.Helper()
 	s := &State{Kind: wire.MaterialGate}
 	if ev, err := s.Adopt(one, nil, t0); err != nil || len(ev) != 1 {
-		t.Fatal(ev, err)
+		t.Fatalf("Adopt(one, nil, t0): got %v, error %v; want 1 entry in ev and no error", ev, err)
 	}
 	return s
 }
@@ -120,16 +120,16 @@ func TestRotationEndsAfterProofAndErasure(t *testing.T) { // R26
 	s := at(t, wire.StepNarrow, false)
 	now := t0.Add(time.Hour)
 	if ev, ok := s.Advance(Facts{Proved: true, Erased: true}, now); !ok || len(ev) != 1 || s.Run.ProvedAt != now || !s.Running() {
-		t.Fatalf("%v, %+v", ev, s.Run)
+		t.Fatalf("Advance: got %v, Run %+v; want one event and a proved rotation that is still running", ev, s.Run)
 	}
 	if _, ok := s.Advance(Facts{Proved: true}, now); ok {
 		t.Fatal("it ended before the retired value was erased")
 	}
 	if _, ok := s.Advance(Facts{Erased: true}, now); !ok || s.Running() || s.Run.Outcome != wire.RotationDone || s.Version != 2 || s.Digest != two.Digest {
-		t.Fatalf("%+v", s)
+		t.Fatalf("Advance: got %+v, want a finished rotation at version 2", s)
 	}
 	if s.Accepts(1, one.Digest) || !s.Accepts(2, two.Digest) || s.Target() != 2 || s.Retiring() != 0 {
-		t.Fatalf("%+v", s)
+		t.Fatalf("after the rotation: got %+v, want only version 2 accepted", s)
 	}
 }
 
@@ -137,16 +137,16 @@ func TestSecondStartJoinsRotation(t *testing.T) { // R26
 	s := at(t, wire.StepRoll, false)
 	before := *s.Run
 	if ev, err := s.Start(Begin{By: "person:mo"}, t0.Add(time.Second)); err != nil || len(ev) != 0 || s.Run.By != "person:dana" || s.Run.Step != before.Step {
-		t.Fatal(ev, err, s.Run)
+		t.Fatalf("Start: got %v, error %v, Run %v; want no events and dana's rotation unchanged", ev, err, s.Run)
 	}
 	if _, err := s.Start(Begin{By: "person:mo", Drill: true}, t0); !errors.Is(err, ErrRotation) {
-		t.Fatal(err)
+		t.Fatalf("Start: got %v, want ErrRotation", err)
 	}
 	if _, err := at(t, wire.StepRoll, true).Start(Begin{By: "person:mo"}, t0); !errors.Is(err, ErrDrill) {
-		t.Fatal(err)
+		t.Fatalf("Start: got %v, want ErrDrill", err)
 	}
 	if _, err := (&State{}).Start(Begin{}, t0); !errors.Is(err, ErrNothing) {
-		t.Fatal(err)
+		t.Fatalf("Start: got %v, want ErrNothing", err)
 	}
 }
 
@@ -154,30 +154,30 @@ func TestAbortIsRefusedWhileNarrowing(t *testing.T) { // R26
 	for _, step := range []string{wire.StepRoll, wire.StepProve} {
 		s := at(t, step, false)
 		if _, err := s.Abort("person:dana", nil, t0); err != nil || s.Run.Step != wire.StepRoll || !s.Run.Back {
-			t.Fatalf("%v, %+v", err, s.Run)
+			t.Fatalf(`Abort("person:dana", nil, t0): got error %v, Run %+v; want Run.Step = wire.StepRoll, Run.Back = true and no error`, err, s.Run)
 		}
 		if ev, err := s.Abort("person:mo", nil, t0); err != nil || len(ev) != 0 {
-			t.Fatal(ev, err)
+			t.Fatalf(`Abort("person:mo", nil, t0): got %v, error %v; want empty ev and no error`, ev, err)
 		}
 	}
 	// No machine has the new value yet.
 	s := at(t, wire.StepWiden, false)
 	if _, err := s.Abort("person:dana", nil, t0); err != nil || s.Run.Step != wire.StepNarrow || s.Target() != 1 || !s.Accepts(1, one.Digest) {
-		t.Fatalf("%v, %+v", err, s.Run)
+		t.Fatalf(`Abort("person:dana", nil, t0): got error %v, Run %+v; want narrowing to version 1`, err, s.Run)
 	}
 	s.Advance(Facts{Proved: true}, t0)
 	if s.Advance(Facts{Erased: true}, t0); s.Run.Outcome != wire.RotationAborted || s.Version != 1 {
-		t.Fatalf("%+v", s.Run)
+		t.Fatalf("got Run %+v, want Run.Outcome = wire.RotationAborted and Version = 1", s.Run)
 	}
 	// The version number is never used again.
 	if s.Start(Begin{}, t0); s.Run.To != 3 {
-		t.Fatalf("%+v", s.Run)
+		t.Fatalf("Run = %+v, want Run.To = 3", s.Run)
 	}
 	if _, err := at(t, wire.StepNarrow, false).Abort("person:dana", nil, t0); !errors.Is(err, ErrNarrowing) {
-		t.Fatal(err)
+		t.Fatalf(`Abort("person:dana", nil, t0): got %v, want ErrNarrowing`, err)
 	}
 	if _, err := idle(t).Abort("person:dana", nil, t0); !errors.Is(err, ErrNone) {
-		t.Fatal(err)
+		t.Fatalf(`Abort("person:dana", nil, t0): got %v, want ErrNone`, err)
 	}
 }
 
@@ -188,7 +188,7 @@ func TestDrillGoesBack(t *testing.T) { // R26
 		t.Fatal("too early")
 	}
 	if ev, ok := s.Advance(Facts{Behind: 2, Missed: []string{"m_a", "m_b"}}, t0.Add(time.Hour)); !ok || !s.Run.Back || len(s.Run.Missed) != 2 || s.Target() != 1 || ev[0].Detail["missed"] != "2" {
-		t.Fatalf("%+v", s.Run)
+		t.Fatalf("Advance: got %+v, want a rollback to version 1 with 2 callers missed", s.Run)
 	}
 	if !s.Moved(0) || !s.Moved(1) || s.Moved(2) {
 		t.Error("only a machine with the drill's value may delay the way back")
@@ -196,13 +196,13 @@ func TestDrillGoesBack(t *testing.T) { // R26
 	// Even if all machines have the new value, the drill returns to the old value instead of narrowing.
 	s = at(t, wire.StepProve, true)
 	if _, ok := s.Advance(Facts{Flat: flat}, t0.Add(10*flat)); !ok || !s.Run.Back || len(s.Run.Missed) != 0 {
-		t.Fatalf("%+v", s.Run)
+		t.Fatalf("Advance: got %+v, want ok = true, Run.Back = true and empty Run.Missed", s.Run)
 	}
 	s.Advance(Facts{Flat: flat}, t0.Add(10*flat))
 	s.Advance(Facts{Flat: flat}, t0.Add(20*flat))
 	s.Advance(Facts{Proved: true}, t0.Add(20*flat))
 	if s.Advance(Facts{Erased: true}, t0.Add(20*flat)); s.Run.Outcome != wire.RotationDrilled || s.Version != 1 || s.Accepts(2, two.Digest) {
-		t.Fatalf("%+v", s.Run)
+		t.Fatalf("after the drill: got %+v, want only version 1 accepted", s.Run)
 	}
 }
 
@@ -210,10 +210,10 @@ func TestLeaveExcludesMachinesAndPaths(t *testing.T) { // R26
 	s := at(t, wire.StepRoll, false)
 	ev, err := s.Leave("person:dana", []string{"m_a", "m_a", "/v1/enroll"}, t0)
 	if err != nil || len(ev) != 2 || !s.Left("m_a") || !s.Left("/v1/enroll") || s.Left("m_b") {
-		t.Fatal(ev, err)
+		t.Fatalf("Leave: got %v, error %v; want two events, with only m_a and /v1/enroll excluded", ev, err)
 	}
 	if ev, err := s.Leave("person:dana", []string{"m_a"}, t0); err != nil || len(ev) != 0 {
-		t.Fatal(ev, err)
+		t.Fatalf("Leave: got %v, error %v; want empty ev and no error", ev, err)
 	}
 	if _, err := s.Leave("person:dana", make([]string, 0), t0); err != nil {
 		t.Fatal(err)
@@ -223,14 +223,14 @@ func TestLeaveExcludesMachinesAndPaths(t *testing.T) { // R26
 		many[i] = string(rune('a'+i%26)) + num(int64(i))
 	}
 	if _, err := s.Leave("person:dana", many, t0); !errors.Is(err, ErrTooMany) {
-		t.Fatal(err)
+		t.Fatalf(`Leave("person:dana", many, t0): got %v, want ErrTooMany`, err)
 	}
 	s.Run.Step = wire.StepNarrow
 	if _, err := s.Leave("person:dana", []string{"m_c"}, t0); !errors.Is(err, ErrNarrowing) {
-		t.Fatal(err)
+		t.Fatalf("Leave: got %v, want ErrNarrowing", err)
 	}
 	if _, err := idle(t).Leave("person:dana", []string{"m_c"}, t0); !errors.Is(err, ErrNone) {
-		t.Fatal(err)
+		t.Fatalf("Leave: got %v, want ErrNone", err)
 	}
 }
 
@@ -271,7 +271,7 @@ func TestAdoptRefusesRetiredVersions(t *testing.T) { // R26
 		_, err := test.s.Adopt(test.primary, test.secondary, t0)
 		var retired *RetiredError
 		if errors.As(err, &retired) != test.retired || (err != nil) != test.retired {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("%s: Adopt: got %v, want an error only for a retired version", name, err)
 		}
 		if test.s.Version != test.version || test.s.Running() != test.running {
 			t.Errorf("%s: version %d, running %v", name, test.s.Version, test.s.Running())
@@ -291,20 +291,20 @@ func TestAdoptFollowsManualRotation(t *testing.T) { // R26
 	}
 	by(one, &two)
 	if !s.Accepts(1, one.Digest) || !s.Accepts(2, two.Digest) || s.Target() != 1 || s.Retiring() != 0 {
-		t.Fatalf("%+v", s)
+		t.Fatalf("state: got %+v, want both versions accepted, with 1 as the target", s)
 	}
 	by(two, &one)
 	if !s.Accepts(1, one.Digest) || s.Target() != 2 || s.Retiring() != 1 {
-		t.Fatalf("%+v", s)
+		t.Fatalf("state: got %+v, want version 1 accepted but retiring, with 2 as the target", s)
 	}
 	// The engine can finish a manual rotation.
 	c := s.Clone()
 	if _, err := c.Start(Begin{}, t0); err != nil || c.Run.From != 1 || c.Run.To != 2 || c.Run.ToDigest != two.Digest {
-		t.Fatalf("%+v, %v", c.Run, err)
+		t.Fatalf("Start: got Run %+v, error %v; want a rotation from 1 to the adopted version 2", c.Run, err)
 	}
 	by(two, nil)
 	if s.Accepts(1, one.Digest) || s.Retiring() != 0 {
-		t.Fatalf("%+v", s)
+		t.Fatalf("state: got %+v, want version 1 gone and nothing retiring", s)
 	}
 	if _, err := s.Adopt(two, &one, t0); err == nil {
 		t.Fatal("a manually retired value is accepted again")

@@ -86,7 +86,7 @@ func TestURLRotationSurvivesRestartAtEveryStep(t *testing.T) { // R26
 			}
 		}
 		if v := u.Apply(st.s); !slices.Equal(v, []int64{1}) {
-			t.Fatal(v)
+			t.Fatalf("Apply: got %v, want [1]", v)
 		}
 		if _, err := st.s.Start(rotation.Begin{Signing: statement(t, 2, placeB)}, t0); err != nil {
 			t.Fatal(err)
@@ -94,7 +94,7 @@ func TestURLRotationSurvivesRestartAtEveryStep(t *testing.T) { // R26
 		u = start(t, dir, st)
 		h, err := u.Make(2)
 		if err != nil || st.s.Made(h) != nil {
-			t.Fatal(err)
+			t.Fatalf("Make(2): got %v, want the new value made and recorded", err)
 		}
 		u = start(t, dir, st)
 		if v := u.Apply(st.s); !slices.Equal(v, []int64{1}) {
@@ -104,7 +104,7 @@ func TestURLRotationSurvivesRestartAtEveryStep(t *testing.T) { // R26
 			t.Fatal("Heard must report only the first request to the new URL")
 		}
 		if v := u.Apply(st.s); !slices.Equal(v, []int64{1, 2}) {
-			t.Fatal(v)
+			t.Fatalf("Apply: got %v, want [1 2]", v)
 		}
 		st.s.Run.Step = wire.StepRoll
 		u = start(t, dir, st)
@@ -112,7 +112,7 @@ func TestURLRotationSurvivesRestartAtEveryStep(t *testing.T) { // R26
 		judge("a.example:443", true, false)
 		judge("b.example:8443", false, false)
 		if v, ok := u.Now().Want(0); !ok || v != 2 || u.Current() != placeB {
-			t.Fatal(v, u.Current())
+			t.Fatalf("Want(0): got %v, %v; want version 2 at the new URL", v, u.Current())
 		}
 		from, to, version := "a.example", "b.example:8443", int64(2)
 		if back {
@@ -150,14 +150,14 @@ func TestURLRotationSurvivesRestartAtEveryStep(t *testing.T) { // R26
 		judge(from, false, true)
 		st.s.Advance(rotation.Facts{Erased: true}, t0)
 		if st.s.Running() {
-			t.Fatalf("%+v", st.s.Run)
+			t.Fatalf("rotation: got %+v, want it finished", st.s.Run)
 		}
 		u = start(t, dir, st)
 		judge(from, false, true)
 		judge(to, false, false)
 		p, err := datadir.Load(dir)
 		if err != nil || "https://"+to != p.URL || u.Current() != p.URL || !slices.Equal(p.Former, []string{"https://" + from}) {
-			t.Fatalf("%+v, %v", p, err)
+			t.Fatalf("Load: got %+v, error %v; want the new URL, with the old one as its only former URL", p, err)
 		}
 		if v, ok := u.Now().Want(1); !ok || v != version {
 			t.Fatal("a machine that slept is not told to move", v)
@@ -176,7 +176,7 @@ func TestProveFailsDuringOutage(t *testing.T) { // R26
 	}
 	h, err := u.Make(2)
 	if err != nil || st.s.Made(h) != nil {
-		t.Fatal(err)
+		t.Fatalf("Make(2): got %v, want the new value made and recorded", err)
 	}
 	st.s.Run.Step = wire.StepNarrow
 	u.Apply(st.s)
@@ -202,7 +202,7 @@ func TestManuallyChangedURLIsUsed(t *testing.T) { // R26
 	}
 	u := start(t, dir, st)
 	if st.s.Version != 2 || u.Current() != placeB {
-		t.Fatalf("%+v", st.s)
+		t.Fatalf("start(dir, st): got %+v, want version 2 at the new URL", st.s)
 	}
 	// Without a statement, no machine is refused or told to move.
 	if _, refused := u.Judge("a.example"); refused {

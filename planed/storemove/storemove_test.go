@@ -102,7 +102,7 @@ func describe(t *testing.T, dir string) string {
 	must(t, err)
 	defer s.Close()
 	if problems, err := s.Verify(t.Context()); err != nil || len(problems) > 0 {
-		t.Fatal(problems, err)
+		t.Fatalf("Verify: got problems %v, error %v; want no problems and no error", problems, err)
 	}
 	rows := sha256.New()
 	must(t, s.EachMachine(t.Context(), func(r *machine.Row) error { return json.NewEncoder(rows).Encode(r) }))

@@ -38,7 +38,7 @@ func ranInOwnNetwork(t *testing.T) bool {
 	cmd := exec.CommandContext(t.Context(), "unshare", append(own, os.Args[0], "-test.run=^"+t.Name()+"$", "-test.v", "-test.timeout=10m", "-pictures="+*pictures)...)
 	cmd.Env = append(os.Environ(), inside+"=1")
 	if out, err := cmd.CombinedOutput(); err != nil || !strings.Contains(string(out), "--- PASS: "+t.Name()) {
-		t.Errorf("%v: %s", err, out)
+		t.Errorf("test in its own network: got error %v, output %s; want a pass", err, out)
 	}
 	return true
 }

@@ -30,7 +30,7 @@ func FuzzForms(f *testing.F) {
 			rec := httptest.NewRecorder()
 			mux.ServeHTTP(rec, r)
 			if rec.Code != 401 && rec.Code != 403 {
-				t.Errorf("%s: %d", path, rec.Code)
+				t.Errorf("%s: form without a session: got status %d, want status 401 or 403", path, rec.Code)
 			}
 		}
 	})

@@ -27,7 +27,7 @@ func TestPageListsOnlyOrdersThatPersonMaySee(t *testing.T) { // R39
 		}
 	}
 	if a := s.browser().do("GET", "/orders", nil); a.StatusCode != http.StatusOK || !strings.Contains(a.body, "fleet web") || strings.Contains(a.body, "laptop") {
-		t.Error(a.StatusCode, a.body)
+		t.Errorf(`GET /orders: got status %v, a.body %q; want status 200, a.body containing "fleet web" and a.body without "laptop"`, a.StatusCode, a.body)
 	}
 	dana, eve := s.browser(), s.browser()
 	dana.signIn("dana")
@@ -52,7 +52,7 @@ func TestPageListsOnlyOrdersThatPersonMaySee(t *testing.T) { // R39
 		}
 	}
 	if a := dana.do("GET", "/orders?machine=<b>", nil); a.StatusCode != http.StatusBadRequest || strings.Contains(a.body, "<b>") {
-		t.Error(a.StatusCode, a.body)
+		t.Errorf(`GET /orders?machine=<b>: got status %v, a.body %q; want status 400 and a.body without "<b>"`, a.StatusCode, a.body)
 	}
 }
 

@@ -135,7 +135,7 @@ func (b *browser) signIn(person string) string {
 	offer := b.do("GET", "/web/sign-in?link="+link, nil)
 	a := b.do("POST", "/web/sign-in", url.Values{"link": {link}, "token": {offer.token(b.t)}})
 	if a.StatusCode != http.StatusSeeOther || a.Header.Get("Location") != "/" {
-		b.t.Fatal(a.StatusCode, a.body)
+		b.t.Fatalf("POST /web/sign-in: got status %v, a.body %v; want a 303 redirect to /", a.StatusCode, a.body)
 	}
 	return b.do("GET", "/approve", nil).token(b.t)
 }
@@ -164,7 +164,7 @@ func TestApproveMachineInBrowser(t *testing.T) { // R7, R8
 	show := func(name string, a answer, status int) answer {
 		t.Helper()
 		if a.StatusCode != status {
-			t.Fatalf("%s: %d %s", name, a.StatusCode, a.body)
+			t.Fatalf("%s: got status %d, a.body %s; want status %v", name, a.StatusCode, a.body, status)
 		}
 		got := tokenField.ReplaceAllString(a.body, `name="token" value="…"`)
 		got = regexp.MustCompile(`fl_[\w-]{43}`).ReplaceAllString(got, "fl_…")
@@ -186,21 +186,21 @@ func TestApproveMachineInBrowser(t *testing.T) { // R7, R8
 	}
 	show("admitted", b.do("POST", "/approve/decide", url.Values{"token": {token}, "code": {code}, "decision": {"approve"}}), 200)
 	if n, owner := s.machines(); n != 1 || owner != "dana" {
-		t.Fatal(n, owner)
+		t.Fatalf("machines: got %v, owner %q; want 1 machine owned by dana", n, owner)
 	}
 	if a := b.do("POST", "/approve/decide", url.Values{"token": {token}, "code": {code}, "decision": {"approve"}}); a.StatusCode != 404 {
 		t.Error("approved twice:", a.StatusCode)
 	}
 	show("denied", b.do("POST", "/approve/decide", url.Values{"token": {token}, "code": {s.waiting(box)}, "decision": {"deny"}}), 200)
 	if a := b.do("POST", "/approve/decide", url.Values{"token": {token}, "code": {s.waiting(box)}, "decision": {"maybe"}}); a.StatusCode != 400 {
-		t.Error(a.StatusCode)
+		t.Errorf("POST /approve/decide: got status %v, want 400", a.StatusCode)
 	}
 	show("signed-out-now", b.do("POST", "/web/sign-out", url.Values{"token": {token}}), 200)
 	if a := b.do("POST", "/approve/look", url.Values{"token": {token}, "code": {code}}); a.StatusCode != 401 {
 		t.Error("the session is still valid after signing out:", a.StatusCode)
 	}
 	if n, _ := s.machines(); n != 1 {
-		t.Error(n)
+		t.Errorf("machines: got %v, want 1", n)
 	}
 	doc, err := s.store.Audit(t.Context(), store.AuditFilter{})
 	must(t, err)
@@ -237,7 +237,7 @@ func TestForeignFormsAreRefused(t *testing.T) {
 		for _, path := range []string{"/approve/look", "/approve/decide", "/web/sign-out"} {
 			a := victim.do("POST", path, url.Values{"token": {c.token}, "code": {code}, "decision": {"approve"}}, c.header...)
 			if a.StatusCode != http.StatusForbidden || strings.Contains(a.body, "ops") {
-				t.Errorf("%s, %s: %d", name, path, a.StatusCode)
+				t.Errorf(`%s, %s: POST request: got status %d, want status 403 and a.body without "ops"`, name, path, a.StatusCode)
 			}
 		}
 	}
@@ -246,7 +246,7 @@ func TestForeignFormsAreRefused(t *testing.T) {
 	}
 	// Old browsers do not send the origin of a form. Then only the token counts.
 	if a := victim.do("POST", "/approve/look", url.Values{"token": {token}, "code": {code}}, "Origin", "", "Sec-Fetch-Site", ""); a.StatusCode != 200 {
-		t.Error(a.StatusCode)
+		t.Errorf("POST /approve/look: got status %v, want 200", a.StatusCode)
 	}
 	// An attacker cannot sign the victim's browser in to the attacker's account.
 	link := s.link("mo").Reveal()
@@ -259,7 +259,7 @@ func TestForeignFormsAreRefused(t *testing.T) {
 	}
 	own := fresh.do("GET", "/web/sign-in?link="+link, nil).token(t)
 	if a := fresh.do("POST", "/web/sign-in", url.Values{"link": {link}, "token": {own}}, "Origin", "https://evil.example"); a.StatusCode != http.StatusForbidden {
-		t.Error(a.StatusCode)
+		t.Errorf("POST /web/sign-in: got status %v, want status 403", a.StatusCode)
 	}
 	if a := fresh.do("POST", "/web/sign-in", url.Values{"link": {link}, "token": {own}}); a.StatusCode != http.StatusSeeOther {
 		t.Error("the link was used up by forms that did nothing:", a.StatusCode)
@@ -295,7 +295,7 @@ func TestSignInAlwaysCreatesNewSession(t *testing.T) {
 	a := thief.do("POST", "/web/sign-in", url.Values{"link": {link}, "token": {offer.token(t)}})
 	for _, c := range append(offer.Cookies(), a.Cookies()...) {
 		if !strings.HasPrefix(c.Name, "__Host-") || !c.Secure || !c.HttpOnly || c.SameSite != http.SameSiteStrictMode || c.Path != "/" || c.Domain != "" {
-			t.Errorf("%+v", c)
+			t.Errorf("cookie: got %+v, want a secure, HTTP-only, same-site __Host- cookie", c)
 		}
 	}
 }
@@ -309,7 +309,7 @@ func TestLinkWorksOnceAndExpires(t *testing.T) {
 	for _, method := range []string{"GET", "HEAD", "GET"} {
 		a := b.do(method, "/web/sign-in?link="+link, nil)
 		if a.StatusCode != 200 {
-			t.Fatal(method, a.StatusCode)
+			t.Fatalf("got method %v, status %v; want status 200", method, a.StatusCode)
 		}
 		if method == "GET" {
 			token = a.token(t)
@@ -319,7 +319,7 @@ func TestLinkWorksOnceAndExpires(t *testing.T) {
 		return b.do("POST", "/web/sign-in", url.Values{"link": {link}, "token": {token}}).StatusCode
 	}
 	if got := use(link, token); got != http.StatusSeeOther {
-		t.Fatal(got)
+		t.Fatalf("use(link, token): got %v, want status http.StatusSeeOther", got)
 	}
 	dead := map[string]string{"used": link, "unknown": secret.New("fl_").Reveal(), "none": ""}
 	dead["replaced"] = s.link("mo").Reveal()
@@ -330,13 +330,13 @@ func TestLinkWorksOnceAndExpires(t *testing.T) {
 	for name, l := range dead {
 		a := b.do("GET", "/web/sign-in?link="+l, nil)
 		if a.StatusCode != 404 {
-			t.Errorf("%s: %d", name, a.StatusCode)
+			t.Errorf("%s: GET request: got status %d, want 404", name, a.StatusCode)
 		}
 		pages[a.body] = name
 		// The invalid link must also be refused with the form token from a valid link.
 		good := s.link("mo").Reveal()
 		if got := use(l, b.do("GET", "/web/sign-in?link="+good, nil).token(t)); got != 404 {
-			t.Errorf("%s: %d", name, got)
+			t.Errorf("%s: use: got %d, want 404", name, got)
 		}
 	}
 	if len(pages) != 1 {
@@ -370,10 +370,10 @@ func TestLockEndsBrowserSession(t *testing.T) { // R8
 		t.Fatal(err)
 	}
 	if a := b.do("POST", "/approve/decide", url.Values{"token": {token}, "code": {code}, "decision": {"approve"}}); a.StatusCode != 401 {
-		t.Error(a.StatusCode)
+		t.Errorf("POST /approve/decide: got status %v, want 401", a.StatusCode)
 	}
 	if a := b.do("GET", "/web/sign-in?link="+link, nil); a.StatusCode != 404 {
-		t.Error(a.StatusCode)
+		t.Errorf("GET request: got status %v, want 404", a.StatusCode)
 	}
 	c := s.browser()
 	token = c.signIn("mo")
@@ -382,7 +382,7 @@ func TestLockEndsBrowserSession(t *testing.T) { // R8
 		t.Error("the session did not expire:", a.StatusCode)
 	}
 	if n, _ := s.machines(); n != 0 {
-		t.Error(n)
+		t.Errorf("machines: got %v, want 0", n)
 	}
 }
 
@@ -434,7 +434,7 @@ func TestPagesCannotBeFramedOrInjected(t *testing.T) {
 			shown = regexp.MustCompile(`(?s)<dl>.*?</dl>`).ReplaceAllString(shown, "")
 		}
 		if m := inline.FindString(shown); m != "" && name != "style" {
-			t.Errorf("%s: %q", name, m)
+			t.Errorf("%s: page: got %q, want no such markup", name, m)
 		}
 		for _, f := range forms.FindAllStringSubmatch(a.body, -1) {
 			if !strings.HasPrefix(f[1], "/") || strings.HasPrefix(f[1], "//") {
@@ -443,7 +443,7 @@ func TestPagesCannotBeFramedOrInjected(t *testing.T) {
 		}
 	}
 	if strings.Contains(policy, "unsafe") || strings.Contains(policy, "script") {
-		t.Error(policy)
+		t.Errorf(`got policy %q, want text without "unsafe" and without "script"`, policy)
 	}
 }
 
@@ -456,7 +456,7 @@ func TestPageIsSameForAllInvalidCodes(t *testing.T) { // R7
 	used, denied := s.waiting(box), s.waiting(box)
 	for code, d := range map[string]string{used: "approve", denied: "deny"} {
 		if a := b.do("POST", "/approve/decide", url.Values{"token": {token}, "code": {code}, "decision": {d}}); a.StatusCode != 200 {
-			t.Fatal(a.StatusCode)
+			t.Fatalf("POST /approve/decide: got status %v, want 200", a.StatusCode)
 		}
 	}
 	seen := map[string][]string{}
@@ -493,16 +493,16 @@ func TestPagesCannotApproveWithRequireTouch(t *testing.T) {
 	token, code := b.signIn("dana"), s.waiting(box)
 	a := b.do("POST", "/approve/look", url.Values{"token": {token}, "code": {code}})
 	if strings.Contains(a.body, `value="approve"`) || !strings.Contains(a.body, "fleet approve "+code) {
-		t.Error(a.body)
+		t.Errorf("POST /approve/look: got %q, want a fleet approve command instead of a button", a.body)
 	}
 	if a := b.do("POST", "/approve/decide", url.Values{"token": {token}, "code": {code}, "decision": {"approve"}}); a.StatusCode != http.StatusForbidden {
-		t.Error(a.StatusCode)
+		t.Errorf("POST /approve/decide: got status %v, want status 403", a.StatusCode)
 	}
 	if n, _ := s.machines(); n != 0 {
-		t.Error(n)
+		t.Errorf("machines: got %v, want 0", n)
 	}
 	if a := b.do("POST", "/approve/decide", url.Values{"token": {token}, "code": {code}, "decision": {"deny"}}); a.StatusCode != 200 {
-		t.Error(a.StatusCode)
+		t.Errorf("POST /approve/decide: got status %v, want 200", a.StatusCode)
 	}
 }
 

@@ -67,7 +67,7 @@ func (p *pacedStore) reopen(o Options) {
 func (p *pacedStore) verify() {
 	p.t.Helper()
 	if problems, err := p.Verify(p.t.Context()); err != nil || len(problems) > 0 {
-		p.t.Error(problems, err)
+		p.t.Errorf("Verify: got problems %v, error %v; want no problems and no error", problems, err)
 	}
 }
 
@@ -98,7 +98,7 @@ func TestRestartDoesNotResumePausedBatch(t *testing.T) {
 		t.Error("the batch goes on after a restart, although the machine has not reported")
 	}
 	if b, err := p.Batch(t.Context(), "dana", "up", storetest.Owner, later); err != nil || b.State != wire.BatchPaused || b.Counts.Silent != 1 {
-		t.Errorf("%+v, %v", b, err)
+		t.Errorf("Batch: got %+v, error %v; want State = wire.BatchPaused, Counts.Silent = 1 and no error", b, err)
 	}
 }
 
@@ -115,7 +115,7 @@ func TestOrdersOfClosedBatchEndAfterCrash(t *testing.T) {
 			p.changeBatch(func(b *order.Batch) { b.Closed = wire.BatchFailed })
 			finish(p)
 			if n := p.CountOrders(); n.Waiting != 0 || n.Claimed != 1 {
-				t.Errorf("%+v", n)
+				t.Errorf("CountOrders: got %+v, want Waiting = 0 and Claimed = 1", n)
 			}
 			p.verify()
 		})
@@ -156,10 +156,10 @@ func TestRestoredBackupEndsBatch(t *testing.T) { // R38
 	}
 	p.reopen(Options{Offline: true, Backup: true})
 	if v, err := p.Unmark(t.Context(), "local:restore", storetest.Base); err != nil || v.Orders != 3 {
-		t.Fatal(v, err)
+		t.Fatalf("Unmark: got %+v, error %v; want Orders = 3 and no error", v, err)
 	}
 	if b, err := p.Batch(t.Context(), "dana", "up", storetest.Owner, storetest.Base); err != nil || b.EndedAt == nil || p.gets(1, storetest.Base) {
-		t.Errorf("%+v, %v", b, err)
+		t.Errorf("Batch: got %+v, error %v; want an ended batch that offers no more orders", b, err)
 	}
 	p.verify()
 }
@@ -179,7 +179,7 @@ func TestRestoredBackupKnowsReleaseAndItsCancelledOrder(t *testing.T) { // R51
 	}
 	found, err := p.Releases(ctx, storetest.Owner, storetest.Base)
 	if err != nil || len(found.Releases) != 1 || len(found.Orders) != 1 || found.Orders[0].Code != wire.OrderPlaneRestored {
-		t.Errorf("%+v, %v", found, err)
+		t.Errorf("Releases: got found %+v, error %v; want one release with its order canceled by the restore", found, err)
 	}
 	p.verify()
 }
@@ -188,7 +188,7 @@ func TestVerifyFindsAlteredBatch(t *testing.T) {
 	p := newPacedStore(t, wire.Pacing{})
 	p.changeBatch(func(b *order.Batch) { b.Open++ })
 	if problems, err := p.Verify(t.Context()); err != nil || len(problems) != 1 {
-		t.Error(problems, err)
+		t.Errorf("Verify: got problems %v, error %v; want 1 entry in problems and no error", problems, err)
 	}
 }
 

@@ -78,7 +78,7 @@ func TestNewerFormatIsRefused(t *testing.T) {
 	_, err = Open(path, Options{})
 	var newer *store.NewerError
 	if !errors.As(err, &newer) || newer.Has != formatPruned+1 || !strings.Contains(err.Error(), "newer planed") {
-		t.Fatal(err)
+		t.Fatalf("newer format: got %v, want an error that names it and asks for a newer planed", err)
 	}
 }
 
@@ -94,7 +94,7 @@ func TestOpenDoesNotCreateStore(t *testing.T) {
 		}
 	}
 	if _, err := Open(filepath.Join(dir, "missing"), Options{}); !errors.Is(err, os.ErrNotExist) {
-		t.Error(err)
+		t.Errorf("Open: got %v, want os.ErrNotExist", err)
 	}
 	if _, err := os.Stat(filepath.Join(dir, "missing")); err == nil {
 		t.Error("a missing store was created")
@@ -102,7 +102,7 @@ func TestOpenDoesNotCreateStore(t *testing.T) {
 	path := filepath.Join(dir, "locked")
 	open(t, path, Options{Create: true})
 	if _, err := Open(path, Options{}); err == nil || !strings.Contains(err.Error(), "another process") {
-		t.Error(err)
+		t.Errorf(`Open: got %v, want an error containing "another process"`, err)
 	}
 }
 
@@ -116,12 +116,12 @@ func TestOfflineOpenKeepsEndOfLastRun(t *testing.T) { // R19
 	s.Close()
 	s = open(t, path, Options{Offline: true})
 	if got := s.Epoch().Alive; got.Before(alive) || got.After(time.Now()) {
-		t.Fatal(alive, got)
+		t.Fatalf("end of the last run: got alive %v, %+v; want a time between the last sign of life and now", alive, got)
 	}
 	first := s.Epoch().Alive
 	s.Close()
 	if s = open(t, path, Options{Offline: true}); !s.Epoch().Alive.Equal(first) {
-		t.Fatal(first, s.Epoch().Alive)
+		t.Fatalf("end of the last run: got first %v, %v; want it unchanged", first, s.Epoch().Alive)
 	}
 }
 
@@ -149,18 +149,18 @@ func TestTombstoneExpiresAfterLastUse(t *testing.T) { // R23
 		}
 		time.Sleep(23 * time.Hour)
 		if st := present(); st != machinecred.Revoked {
-			t.Fatal(st)
+			t.Fatalf("present: got %v, want %v", st, machinecred.Revoked)
 		}
 		time.Sleep(23 * time.Hour)
 		if st := s.Stats(); st.Tombstones != 1 {
-			t.Fatal(st)
+			t.Fatalf("Stats: got %v, want st.Tombstones = 1", st)
 		}
 		time.Sleep(3 * time.Hour)
 		if st := s.Stats(); st.Tombstones != 0 {
-			t.Fatal(st)
+			t.Fatalf("Stats: got %v, want st.Tombstones = 0", st)
 		}
 		if st := present(); st != machinecred.Unknown {
-			t.Fatal(st)
+			t.Fatalf("present: got %v, want %v", st, machinecred.Unknown)
 		}
 	})
 }
@@ -208,7 +208,7 @@ func TestPlainCheckWritesNothing(t *testing.T) { // R17
 		c.Mark.Instance, c.Mark.Seq = "a", seq
 		c.Body = func() (*wire.CheckBody, error) { decoded++; return &b, nil }
 		if out, err := s.Check(t.Context(), c); err != nil || out.Standing != machinecred.Current {
-			t.Fatal(out, err)
+			t.Fatalf("Check: got output %v, error %v; want out.Standing = %v and no error", out, err, machinecred.Current)
 		}
 	}
 	check(1)
@@ -244,7 +244,7 @@ func TestPlainCheckAllocatesNothing(t *testing.T) {
 		c, err := s.Check(t.Context(), store.Check{Machine: did.Row.ID, Body: decode,
 			Check: machine.Check{Presented: machine.Bearer(cred.Digest()), Mark: wire.CheckHeader{Instance: "a", Seq: seq}, At: storetest.Base}})
 		if err != nil || c.Standing != machinecred.Current {
-			t.Fatal(c.Standing, err)
+			t.Fatalf("Check: got Standing %v, error %v; want Standing = %v and no error", c.Standing, err, machinecred.Current)
 		}
 	}
 	check()

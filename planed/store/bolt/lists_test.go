@@ -39,7 +39,7 @@ func TestVerifyFindsLostPage(t *testing.T) {
 		return fmt.Sprint(s.Verify(t.Context()))
 	}
 	if got := verify(); got != "[] <nil>" {
-		t.Fatal(got)
+		t.Fatalf(`verify: got %q, want "[] <nil>"`, got)
 	}
 	file, err := os.ReadFile(path)
 	if err != nil {
@@ -52,6 +52,6 @@ func TestVerifyFindsLostPage(t *testing.T) {
 		t.Fatal(err)
 	}
 	if got := verify(); !strings.Contains(got, "is neither used nor free") {
-		t.Error(got)
+		t.Errorf(`verify: got %q, want text containing "is neither used nor free"`, got)
 	}
 }

@@ -70,21 +70,21 @@ func TestFormat1StoreIsUpgraded(t *testing.T) {
 	ctx := t.Context()
 	who, err := s.Principal(ctx, secret.Of("fs_dana").Digest(), now)
 	if err != nil || who.Role != wire.RoleOwner {
-		t.Fatal(who, err)
+		t.Fatalf("Principal: got who %v, error %v; want who.Role = wire.RoleOwner and no error", who, err)
 	}
 	if who, err = s.Principal(ctx, secret.Of("ft_ci").Digest(), now); err != nil || who.Person != "mo" {
-		t.Fatal(who, err)
+		t.Fatalf(`Principal: got who %v, error %v; want who.Person = "mo" and no error`, who, err)
 	}
 	const id = "m_huovvdtw6erztt6xflpg2fxxua"
 	if m, err := s.Machine(ctx, id); err != nil || m.Owner != "mo" || m.Name != "box" {
-		t.Fatal(m, err)
+		t.Fatalf(`Machine: got %+v, error %v; want Owner = "mo", Name = "box" and no error`, m, err)
 	}
 	by := machine.By{Actor: "person:dana", Person: "dana", Owner: true, Session: secret.Of("fs_dana").Digest()}
 	if did, err := s.ChangePerson(ctx, store.PersonChange{By: by, At: now, Name: "mo", Lock: true}); err != nil || did.Sessions != 1 || len(did.Tokens) != 1 {
-		t.Fatal(did, err)
+		t.Fatalf("ChangePerson: got did %v, error %v; want did.Sessions = 1, 1 entry in did.Tokens and no error", did, err)
 	}
 	if problems, err := s.Verify(ctx); err != nil || len(problems) > 0 {
-		t.Fatal(problems, err)
+		t.Fatalf("Verify: got problems %v, error %v; want no problems and no error", problems, err)
 	}
 	if err := s.Close(); err != nil {
 		t.Fatal(err)
@@ -124,10 +124,10 @@ func TestFormat2StoreSupportsRotation(t *testing.T) { // R26
 	ctx := t.Context()
 	const id = "m_rght2xwcprzortycik7mfmcnxm"
 	if m, err := s.Machine(ctx, id); err != nil || m.Name != "old" || m.Gate != 0 || m.Credential.Next.IsZero() {
-		t.Fatal(m, err)
+		t.Fatalf("Machine: got %+v, error %v; want the machine old with its staged credential and no gate version", m, err)
 	}
 	if p, _, err := s.Persons(ctx, now); err != nil || !slices.ContainsFunc(p, func(p store.PersonInfo) bool { return p.Name == "mo" && !p.LockedAt.IsZero() }) {
-		t.Fatal(p, err)
+		t.Fatalf("Persons: got %+v, error %v; want mo locked", p, err)
 	}
 	steer := func(f func(*rotation.State) ([]audit.Event, error)) {
 		t.Helper()
@@ -142,10 +142,10 @@ func TestFormat2StoreSupportsRotation(t *testing.T) { // R26
 	})
 	tally, _ := s.Tally(t.Context(), wire.MaterialGate, func(v int64) bool { return v == 2 }, nil)
 	if tally.Moved != 0 || tally.Behind != tally.All || tally.All < 2 {
-		t.Fatalf("%+v", tally)
+		t.Fatalf("Tally: got %+v, want tally.Moved = 0, tally.Behind = %v and tally.All at least 2", tally, tally.All)
 	}
 	if problems, err := s.Verify(ctx); err != nil || len(problems) > 0 {
-		t.Fatal(problems, err)
+		t.Fatalf("Verify: got problems %v, error %v; want no problems and no error", problems, err)
 	}
 	if err := s.Close(); err != nil {
 		t.Fatal(err)
@@ -170,7 +170,7 @@ func TestFormat4RecordKeepsReports(t *testing.T) {
 		MachineAgent: wire.MachineAgent{Version: "1.4.0", OS: "linux", Arch: "amd64", Scope: "user", ServiceManager: "systemd"},
 		Blockers:     []wire.Blocker{{Code: "clock_skew", Severity: wire.SeverityWarn, Detail: "d", Remedy: "r", Since: wire.TimeOf(at(11, 5e8))}}, ProbedAt: at(12, 0)}
 	if !reflect.DeepEqual(r.Told, want) || r.Versions != (machine.Versions{URL: 2, Trust: 1}) {
-		t.Errorf("%+v, %+v", r.Told, r.Versions)
+		t.Errorf("decoded record: got Told %+v, Versions %+v; want the stored report, with URL version 2 and trust version 1", r.Told, r.Versions)
 	}
 }
 
@@ -193,7 +193,7 @@ func TestOnlyRemovalOfAuditEntriesRaisesFormat(t *testing.T) {
 				t.Fatal(err)
 			}
 			if n, err := s.PruneAudit(t.Context(), store.AuditPrune{From: 1, Through: audit.Head(all.Entries[0]), At: time.Now()}); n != 1 || err != nil {
-				t.Fatal(n, err)
+				t.Fatalf("PruneAudit: got %v, error %v; want 1 entry removed", n, err)
 			}
 		}
 		if err := s.Close(); err != nil {

@@ -23,7 +23,7 @@ func TestRestoredBackupCancelsOrders(t *testing.T) { // R38
 	s := open(t, path, Options{Create: true, Now: clock})
 	b := orderedBox(t, s, storetest.Base)
 	if did, err := s.ClaimOrder(t.Context(), b, order.Claim{Idle: true}); err != nil || did.Order == nil {
-		t.Fatal(did, err)
+		t.Fatalf("ClaimOrder: got did %v, error %v; want did.Order set and no error", did, err)
 	}
 	submitOrder(t, s, b.Machine, "second", storetest.Base)
 	s.Close()
@@ -32,11 +32,11 @@ func TestRestoredBackupCancelsOrders(t *testing.T) { // R38
 	}
 	s = open(t, path, Options{Offline: true, Backup: true, Now: clock})
 	if v, err := s.Unmark(t.Context(), "local:restore", storetest.Base); err != nil || v.Orders != 2 {
-		t.Fatal(v, err)
+		t.Fatalf("Unmark: got %+v, error %v; want Orders = 2 and no error", v, err)
 	}
 	all, _, err := s.Orders(t.Context(), store.OrderFilter{Limit: 9, Now: storetest.Base}, storetest.Owner)
 	if err != nil || len(all) != 2 {
-		t.Fatal(all, err)
+		t.Fatalf("Orders: got all %v, error %v; want 2 entries in all and no error", all, err)
 	}
 	for i, want := range []string{wire.OrderCancelled, wire.OrderInterrupted} {
 		if all[i].State != want || all[i].Code != wire.OrderPlaneRestored {
@@ -72,7 +72,7 @@ func submitOrder(t *testing.T, s *Store, machine, id string, now time.Time) {
 	t.Helper()
 	sub := &wire.OrderSubmission{Machine: machine, ID: id, ExpiresAt: wire.Time{Time: now.Add(time.Hour)}, Sealed: []byte("text")}
 	if _, created, err := s.SubmitOrder(t.Context(), sub, storetest.Owner, now); err != nil || !created {
-		t.Fatal(created, err)
+		t.Fatalf("SubmitOrder: got created %v, error %v; want created = true and no error", created, err)
 	}
 }
 
@@ -122,11 +122,11 @@ func TestMachineRunsManyShortOrders(t *testing.T) {
 		submitOrder(t, s, b.Machine, "o"+strconv.Itoa(i), storetest.Base)
 		did, err := s.ClaimOrder(t.Context(), b, order.Claim{Idle: true})
 		if err != nil || did.Order == nil {
-			t.Fatal(i, did, err)
+			t.Fatalf("ClaimOrder: got %v, did %v, error %v; want did.Order set and no error", i, did, err)
 		}
 		for _, r := range []wire.OrderReport{{State: wire.OrderRunning}, {State: wire.OrderDone, Exit: &exit}} {
 			if _, err := s.ReportOrder(t.Context(), b, did.Order.ID, &r); err != nil {
-				t.Fatal(i, err)
+				t.Fatalf("ReportOrder failed: %v, %v", i, err)
 			}
 		}
 	}

@@ -114,7 +114,7 @@ func TestSearchFindsUnchangedMachinesWhileOthersChange(t *testing.T) {
 	q := Query{Selection: store.Selection{Owner: "ola"}, LastCheck: func(uint32) int64 { return 0 }}
 	for range 50 {
 		if c, err := x.Census(t.Context(), q, ""); err != nil || c.All != stable {
-			t.Fatal(c.All, err)
+			t.Fatalf(`Census(q, ""): got All %v, error %v; want All = %v and no error`, c.All, err, stable)
 		}
 	}
 }

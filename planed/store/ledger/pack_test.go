@@ -20,7 +20,7 @@ func FuzzPackedHotKeepsEveryField(f *testing.F) {
 		var h, again Hot
 		err := h.Unpack(summary, pulse)
 		if short := len(summary) < minSummary || len(pulse) < minPulse; short != (err != nil) {
-			t.Fatal(err)
+			t.Fatalf("Unpack: got %v, want an error only for short input", err)
 		}
 		if err := again.Unpack(h.Summary(), h.Pulse()); err != nil || again != h {
 			t.Fatalf("%+v became %+v, %v", h, again, err)

@@ -17,6 +17,6 @@ func TestRecordGetsQuickDecoder(t *testing.T) {
 	body.Capacity, body.Have = &wire.Capacity{Load: 0.5}, map[string]int64{wire.MaterialURL: 1}
 	r.RecordCheck(machine.Check{Presented: machine.Bearer(key), Digest: machine.DigestBody(nil), At: storetest.Base}, &body)
 	if b := EncodeMachine(r, 1); len(r.Told.Blockers) != 1 || !quickjson.Try(b, new(record)) {
-		t.Errorf("%s", b)
+		t.Errorf("EncodeMachine(r, 1): got %s, want a record with one blocker that the quick decoder accepts", b)
 	}
 }

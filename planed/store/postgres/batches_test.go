@@ -62,7 +62,7 @@ func TestEmptyClaimNeedsNoLedgerLock(t *testing.T) {
 	boxes := storetest.ManyBoxes(t, s, 2)
 	storetest.SubmitTo(t, s, "up", wire.Pacing{Canary: 1}, boxes)
 	if offer, err := s.ClaimOrder(t.Context(), boxes[0].Request(), order.Claim{Idle: true}); err != nil || offer.Order == nil {
-		t.Fatal(offer, err)
+		t.Fatalf("ClaimOrder: got offer %v, error %v; want offer.Order set and no error", offer, err)
 	}
 	err := s.update(t.Context(), func(*tx) error {
 		offer, err := s.ClaimOrder(t.Context(), boxes[1].Request(), order.Claim{Idle: true})
@@ -89,6 +89,6 @@ func TestReplicasShareThePlaces(t *testing.T) {
 	}
 	claims.Wait()
 	if n := replicas[0].CountOrders(); n.Claimed != 3 {
-		t.Errorf("%+v", n)
+		t.Errorf("CountOrders: got %+v, want Claimed = 3", n)
 	}
 }

@@ -57,7 +57,7 @@ func FuzzExtractDSN(f *testing.F) {
 	f.Fuzz(func(t *testing.T, file []byte) {
 		dsn, err := extractDSN(file)
 		if strings.Contains(dsn.Reveal(), "\n#") || strings.Contains(fmt.Sprint(dsn, err), "S3kret") {
-			t.Errorf("%q, %v", dsn.Reveal(), err)
+			t.Errorf("extractDSN(file): got %q, error %v; want no comment in the DSN and no printed password", dsn.Reveal(), err)
 		}
 	})
 }

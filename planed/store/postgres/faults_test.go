@@ -141,7 +141,7 @@ func TestOutdatedStandbyRefusesNobody(t *testing.T) { // R19
 func TestMigrationsRunOnceAndNameOldestPlaned(t *testing.T) {
 	dsn := pgtest.NewDatabase(t).DSN()
 	if _, err := Open(t.Context(), secret.Of(dsn), Options{patient: true}); !errors.Is(err, ErrEmpty) {
-		t.Fatal(err)
+		t.Fatalf("Open: got %v, want ErrEmpty", err)
 	}
 	together := func(more ...string) {
 		var wg sync.WaitGroup
@@ -184,7 +184,7 @@ func TestVerifyFindsAlteredRows(t *testing.T) {
 		must(t, admit(t, s, 1)[0].submit(s, "a"))
 		sql(t, db, change)
 		if problems, err := s.Verify(t.Context()); err != nil || len(problems) != 1 || !strings.Contains(problems[0], want) {
-			t.Errorf("%s: %q, %v", change, problems, err)
+			t.Errorf("%s: Verify: got problems %q, error %v; want 1 entry in problems, problems[0] containing %q and no error", change, problems, err, want)
 		}
 	}
 }
@@ -202,7 +202,7 @@ func TestTombstoneStaysWhileItsMachineChecks(t *testing.T) { // R23
 		boxes[i].want(t, s, want)
 	}
 	if n := s.Stats(); n.Tombstones != 1 {
-		t.Errorf("%+v", n)
+		t.Errorf("Stats: got %+v, want Tombstones = 1", n)
 	}
 }
 
@@ -281,7 +281,7 @@ func TestCallerThatGivesUpClosesNoOtherConnection(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
 	defer cancel()
 	if err := s.scan(ctx, `SELECT pg_sleep(20)`, nil, nil, nil); !unavailable(err) {
-		t.Fatal(err)
+		t.Fatalf("scan: got %v, want an unavailable store", err)
 	}
 	if process() != before {
 		t.Error("the connection for checks was replaced")
