@@ -70,7 +70,7 @@ func TestStatusWithInvalidUTF8IsTransferred(t *testing.T) {
 	}
 	var p servicev1.StatusResponse
 	if err := proto.Unmarshal(b, &p); err != nil || statusFromWire(&p).Detail != "l\uFFFDuft" {
-		t.Fatal(&p, err)
+		t.Fatalf("Unmarshal: got %v, error %v; want the invalid byte replaced", &p, err)
 	}
 }
 

@@ -24,13 +24,13 @@ func TestDescribeAndVersionNeedNoHost(t *testing.T) { // R41
 	for args, want := range map[string]string{"describe": `"protocols":["fleet.probe.v1"]`, "--version": "fleet-probe-x 1.2.3\n"} {
 		var out, complaint bytes.Buffer
 		if code := p.main([]string{"fleet-probe-x", args}, &out, &complaint); code != 0 || !strings.Contains(out.String(), want) || complaint.Len() > 0 {
-			t.Errorf("%s: %d, %q, %q", args, code, out.String(), complaint.String())
+			t.Errorf("%s: main: got code %d, output %q, %q; want exit 0, the expected output and empty stderr", args, code, out.String(), complaint.String())
 		}
 	}
 	for _, args := range [][]string{{"fleet-probe-x"}, {"fleet-probe-x", "serve"}, {"fleet-probe-x", "describe", "x"}} {
 		var out, complaint bytes.Buffer
 		if code := p.main(args, &out, &complaint); code != 2 || out.Len() > 0 || complaint.Len() == 0 {
-			t.Errorf("%q: %d, %q, %q", args, code, out.String(), complaint.String())
+			t.Errorf("%q: main(args, &out, &complaint): got code %d, output %q, %q; want exit 2 and a message on stderr only", args, code, out.String(), complaint.String())
 		}
 	}
 }
@@ -57,7 +57,7 @@ func TestInvalidDescriptionsAreRefused(t *testing.T) {
 		}
 		spoil(&d)
 		if err := d.Check(); !errors.Is(err, ErrDescription) {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("%s: Check: got %v, want ErrDescription", name, err)
 		}
 	}
 }
@@ -69,7 +69,7 @@ func TestOnlyListedCommandsAreAllowed(t *testing.T) { // R2
 		"env XDG_RUNTIME_DIR=/run/user/1000 true": true, "env XDG_RUNTIME_DIR=/tmp true": false, "": false, "sh -c id": false,
 	} {
 		if got := d.Allows(strings.Fields(argv)); got != want {
-			t.Errorf("%q: %v", argv, got)
+			t.Errorf("%q: Allows: got %v, want %v", argv, got, want)
 		}
 	}
 }
@@ -81,7 +81,7 @@ func TestParseFileName(t *testing.T) {
 		"fleet-probe-Host": false, "fleet-probe-a/b": false, "fleet-probe-a\n": false, "xfleet-probe-a": false,
 	} {
 		if _, _, got := ParseFileName(name); got != ok {
-			t.Errorf("%q: %v", name, got)
+			t.Errorf("%q: ParseFileName: got %v, want %v", name, got, ok)
 		}
 	}
 }
@@ -100,7 +100,7 @@ func TestErrorsAreRecognizedAfterTransfer(t *testing.T) {
 		}
 	}
 	if err := ErrorFromWire(status.Error(codes.Unavailable, "gone")); !ConnectionLost(err) {
-		t.Errorf("%v", err)
+		t.Errorf("ErrorFromWire: got %v, want a lost connection", err)
 	}
 	long := ErrorFromWire(ErrorToWire(errors.New(strings.Repeat("x", 1<<20))))
 	if len(long.Error()) > maxErrorText {
@@ -121,7 +121,7 @@ func FuzzDescription(f *testing.F) {
 			return
 		}
 		if k, n, ok := ParseFileName(d.FileName()); !ok || k != d.Kind || n != d.Name {
-			t.Fatalf("%q", d.FileName())
+			t.Fatalf("file name: got %q, want it to parse to the same kind and name", d.FileName())
 		}
 		var out bytes.Buffer
 		if err := d.write(&out); err != nil {

@@ -24,7 +24,7 @@ func TestConnectionWithoutDescriptorIsCopied(t *testing.T) {
 	defer cancel()
 	detached, err := handOver(ctx, ctx, socket, plugins)
 	if err != nil || detached {
-		t.Fatal(detached, err)
+		t.Fatalf("handOver(socket, plugins): got detached %v, error %v; want detached = false and no error", detached, err)
 	}
 	host, err := l.Accept()
 	if err != nil {
@@ -35,14 +35,14 @@ func TestConnectionWithoutDescriptorIsCopied(t *testing.T) {
 	_ = far.SetDeadline(time.Now().Add(30 * time.Second))
 	b := make([]byte, 1)
 	if _, err := io.ReadFull(host, b); err != nil || b[0] != HandoverStream {
-		t.Fatalf("%q, %v", b, err)
+		t.Fatalf("io.ReadFull(host, b): got %q, error %v; want b[0] = %v and no error", b, err, HandoverStream)
 	}
 	for _, way := range []struct{ from, to net.Conn }{{host, far}, {far, host}} {
 		sent := make(chan error, 1)
 		go func() { _, err := way.from.Write([]byte("hello")); sent <- err }()
 		got := make([]byte, 5)
 		if _, err := io.ReadFull(way.to, got); err != nil || string(got) != "hello" {
-			t.Fatalf("%q, %v", got, err)
+			t.Fatalf(`io.ReadFull(way.to, got): got %q, error %v; want "hello" and no error`, got, err)
 		}
 		if err := <-sent; err != nil {
 			t.Fatal(err)

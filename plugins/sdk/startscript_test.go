@@ -22,7 +22,7 @@ func TestStartScriptRunsGuardAndPassesArgumentsExactly(t *testing.T) {
 		t.Fatal(err)
 	}
 	if out, err := exec.Command("/bin/sh", "-c", string(script)).CombinedOutput(); err != nil {
-		t.Fatalf("%v: %s", err, out)
+		t.Fatalf("/bin/sh failed: %v, output %s", err, out)
 	}
 	if log, _ := os.ReadFile(spec.LogFile); string(log) != "starting\n"+awkward {
 		t.Errorf("the log contains %q", log)

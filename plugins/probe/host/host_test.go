@@ -227,7 +227,7 @@ func TestLowMemoryOnDarwinIsReported(t *testing.T) {
 	m.files = map[string]string{"kern.memorystatus_level": "1\n", "hw.memsize": "1073741824\n"}
 	found, err := Probe{}.Probe(context.Background(), m)
 	if err != nil || len(found) != 1 || found[0].Code != MemoryFloor {
-		t.Errorf("%+v, %v", found, err)
+		t.Errorf("Probe: got found %+v, error %v; want 1 entry in found, found[0].Code = %v and no error", found, err, MemoryFloor)
 	}
 }
 
@@ -242,7 +242,7 @@ func TestUnknownStateCausesError(t *testing.T) { // R15
 		m := healthy()
 		spoil(m)
 		if found, err := (Probe{}).Probe(context.Background(), m); err == nil {
-			t.Errorf("%s: %+v", name, found)
+			t.Errorf("%s: Probe: got %+v, want an error", name, found)
 		}
 	}
 }

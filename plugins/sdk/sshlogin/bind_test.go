@@ -15,7 +15,7 @@ func TestSignatureIsFoundInKeyExchange(t *testing.T) {
 	var k keyExchange
 	k.observe([]byte(exchange + "encrypted"))
 	if string(k.hostKey) != "K" || string(k.signature) != "S" || !k.over || k.unparsed != nil {
-		t.Errorf("%+v", k)
+		t.Errorf("key exchange: got %+v, want it complete, with host key K and signature S", k)
 	}
 }
 

@@ -110,7 +110,7 @@ func TestPropertyListHasRequiredSettings(t *testing.T) { // R34
 			t.Fatal(err)
 		}
 		if got["ProcessType"] != "Interactive" || got["AbandonProcessGroup"] != true || got["RunAtLoad"] != true || got["Label"] != r.Unit || got["ExitTimeOut"] != uint64(20) {
-			t.Errorf("%v", got)
+			t.Errorf("property list: got %v, want an interactive job that runs at load, abandons its group and has 20s to exit", got)
 		}
 		if got["MaterializeDatalessFiles"] != true {
 			t.Errorf("sessions could not read files that iCloud has evicted: %v", got)
@@ -140,7 +140,7 @@ func TestPropertyListHasRequiredSettings(t *testing.T) { // R34
 		}
 		bin, err := os.ReadFile(file + ".bin")
 		if err != nil || !strings.HasPrefix(string(bin), "bplist") {
-			t.Fatalf("%v: %q", err, bin)
+			t.Fatalf(`os.ReadFile(file + ".bin"): got error %v, bin %q; want bin starting with "bplist" and no error`, err, bin)
 		}
 		var back map[string]any
 		if _, err := plist.Unmarshal(bin, &back); err != nil || !reflect.DeepEqual(back, got) {
@@ -215,7 +215,7 @@ func FuzzStatus(f *testing.F) {
 			t.Errorf("state %q", st.State)
 		}
 		if st.PID < 0 || st.PID > math.MaxInt32 || st.LastExit != nil && int(int32(*st.LastExit)) != *st.LastExit {
-			t.Errorf("%+v", st)
+			t.Errorf("status: got %+v, want a PID and exit code that fit in 32 bits", st)
 		}
 		if _, err := json.Marshal(st); err != nil {
 			t.Error(err)

@@ -70,7 +70,7 @@ func TestRestartCommandFindsDomain(t *testing.T) {
 		cmd := exec.Command(r.RestartArgv[0], r.RestartArgv[1:]...)
 		cmd.Env = []string{"PATH=" + dir, "LOADED=" + domain}
 		if out, err := cmd.Output(); err != nil || !strings.HasPrefix(string(out), want) {
-			t.Errorf("%s: %s, %v", domain, out, err)
+			t.Errorf("%s: the command: got output %s, error %v; want output starting with %q and no error", domain, out, err, want)
 		}
 	}
 }

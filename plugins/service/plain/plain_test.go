@@ -125,7 +125,7 @@ func TestAgentStaysDownAfterExitZero(t *testing.T) {
 	}
 	down := until(t, w, func(s sdk.Status) bool { return s.State == sdk.StateStopped })
 	if down.LastExit == nil || *down.LastExit != 0 {
-		t.Errorf("%+v", down)
+		t.Errorf("got down %+v, want down.LastExit set and *down.LastExit = 0", down)
 	}
 	if runs, _ := os.ReadFile(filepath.Join(w.Data, "runs")); strings.Count(string(runs), "\n") != 1 {
 		t.Errorf("the agent was started again: %q", runs)
@@ -178,7 +178,7 @@ func TestReusedProcessIDIsNotMistakenForAgent(t *testing.T) {
 		}
 	}
 	if st := until(t, w, func(sdk.Status) bool { return true }); st.State == sdk.StateRunning || st.PID != 0 {
-		t.Errorf("%+v", st)
+		t.Errorf("got %+v, want st.State other than sdk.StateRunning and st.PID = 0", st)
 	}
 	if err := (Manager{}).Stop(within(t, 30*time.Second), w.Host, w.Spec()); err != nil {
 		t.Fatal(err)
@@ -265,13 +265,13 @@ func TestOtherCrontabLinesStayUnchanged(t *testing.T) {
 		t.Fatal(err)
 	}
 	if b, _ := os.ReadFile(tab); string(b) != others+line+"\n" {
-		t.Errorf("%q", b)
+		t.Errorf("crontab: got %q, want the other lines followed by the agent's", b)
 	}
 	if err := (Manager{}).Disable(ctx, w.Host, s); err != nil {
 		t.Fatal(err)
 	}
 	if b, _ := os.ReadFile(tab); string(b) != others {
-		t.Errorf("%q", b)
+		t.Errorf("crontab: got %q, want only the other lines", b)
 	}
 }
 
@@ -281,7 +281,7 @@ func TestUnreadableCrontabIsNotWritten(t *testing.T) {
 	w.Bin("crontab", "[ \"$1\" = -l ] || touch "+wrote+"\necho 'half a line'\necho 'disk error' >&2\nexit 1\n")
 	ctx := within(t, time.Minute)
 	if err := (Manager{}).Enable(ctx, w.Host, w.Spec()); !errors.Is(err, sdk.ErrUnsupported) || !strings.Contains(err.Error(), "disk error") {
-		t.Error(err)
+		t.Errorf(`Enable: got %v, want sdk.ErrUnsupported and an error containing "disk error"`, err)
 	}
 	if _, err := os.Stat(wrote); err == nil {
 		t.Error("the crontab was written")
@@ -366,7 +366,7 @@ func TestFailedCrontabCleanupIsReported(t *testing.T) {
 	start(t, w)
 	w.Bin("crontab", "[ \"$1\" != -l ] || exec cat \"$(dirname \"$0\")/../state/crontab\"\necho 'read-only file system' >&2\nexit 1\n")
 	if err := (Manager{}).Disable(ctx, w.Host, s); err == nil || !strings.Contains(err.Error(), "read-only file system") {
-		t.Error(err)
+		t.Errorf(`Disable: got %v, want an error containing "read-only file system"`, err)
 	}
 	if st := until(t, w, func(s sdk.Status) bool { return s.State == sdk.StateStopped }); !st.AtBoot {
 		t.Error("the status reports that the line was removed")
@@ -411,7 +411,7 @@ func TestCronLineStartsTheService(t *testing.T) {
 	cmd := exec.Command("/bin/sh", "-c", strings.TrimPrefix(line, "@reboot "))
 	cmd.Env = []string{"HOME=/", "PATH=/usr/bin:/bin"}
 	if out, err := cmd.CombinedOutput(); err != nil || len(out) > 0 {
-		t.Fatalf("%v: %s", err, out)
+		t.Fatalf("/bin/sh: got error %v, output %s; want empty output and no error", err, out)
 	}
 	until(t, w, func(s sdk.Status) bool { return s.State == sdk.StateRunning })
 }
@@ -428,7 +428,7 @@ func TestScriptIsPortable(t *testing.T) {
 	for _, sh := range [][]string{{"dash"}, {"bash", "--posix"}, {"busybox", "sh"}, {"mksh"}} {
 		if p, err := exec.LookPath(sh[0]); err == nil {
 			if out, err := exec.Command(p, append(sh[1:], "-n", r.Files[0].Path)...).CombinedOutput(); err != nil {
-				t.Errorf("%v: %s", sh, out)
+				t.Errorf("%v: the command failed: %s", sh, out)
 			}
 		}
 	}
@@ -481,7 +481,7 @@ func FuzzStatus(f *testing.F) {
 			t.Errorf("state %q", st.State)
 		}
 		if st.PID < 0 || st.PID > math.MaxInt32 || st.LastExit != nil && int(int32(*st.LastExit)) != *st.LastExit {
-			t.Errorf("%+v", st)
+			t.Errorf("status: got %+v, want a PID and exit code that fit in 32 bits", st)
 		}
 		if _, err := json.Marshal(st); err != nil {
 			t.Error(err)

@@ -133,7 +133,7 @@ func TestUnitKeepsSessionsAndRespectsLatch(t *testing.T) { // R29, R34
 	s.Scope, s.RuntimeDir = sdk.ScopeSystem, "/run/fleet-agent/dana"
 	r := render(t, s)
 	if r.Unit != "fleet-agent@dana.service" || r.Files[0].Path != "/etc/systemd/system/fleet-agent@dana.service" || r.Files[0].Owner != "root" {
-		t.Errorf("%+v", r)
+		t.Errorf("render(s): got %+v, want root's system unit fleet-agent@dana.service", r)
 	}
 	for _, line := range []string{"User=dana", "RuntimeDirectory=fleet-agent/dana", "RuntimeDirectoryMode=0700", "RuntimeDirectoryPreserve=yes", "WantedBy=multi-user.target"} {
 		if !strings.Contains(string(r.Files[0].Content), "\n"+line+"\n") {
@@ -199,7 +199,7 @@ func TestSystemdAcceptsUnit(t *testing.T) {
 				// If systemd cannot find the program or ignores a line, the output
 				// contains the name of the unit file.
 				if err != nil || strings.Contains(string(out), r.Unit) {
-					t.Errorf("%s: %v: %s\n%s", scope, err, out, r.Files[0].Content)
+					t.Errorf("%s: the command: got error %v, output %s, %s; want output without %q and no error", scope, err, out, r.Files[0].Content, r.Unit)
 				}
 			}
 		})
@@ -225,12 +225,12 @@ func TestSystemctlEnablesUnitInSystemScope(t *testing.T) {
 	}
 	for _, args := range [][]string{{"--root=" + root, "enable", r.Unit}, {"--root=" + root, "preset-all"}} {
 		if out, err := exec.Command("systemctl", args...).CombinedOutput(); err != nil {
-			t.Fatalf("%v: %s", err, out)
+			t.Fatalf("systemctl failed: %v, output %s", err, out)
 		}
 	}
 	to, err := os.Readlink(filepath.Join(dir, "multi-user.target.wants", r.Unit))
 	if err != nil || filepath.Base(to) != r.Unit {
-		t.Errorf("%s, %v", to, err)
+		t.Errorf("link: got %s, error %v; want the unit as its target", to, err)
 	}
 }
 
@@ -354,11 +354,11 @@ func FuzzUnit(f *testing.F) {
 		line, _, _ := strings.Cut(rest, "\n")
 		words, err := unquote(line)
 		if err != nil {
-			t.Fatalf("%s: %v", line, err)
+			t.Fatalf("unquote(line) failed: line %s, %v", line, err)
 		}
 		if words[0] == "/bin/sh" && s.Argv[0] != "/bin/sh" {
 			if strings.Join(words[1:3], " ") != `-c exec "$0" "$@"` {
-				t.Fatalf("%q", words)
+				t.Fatalf("command line: got %q, want a shell that execs its arguments", words)
 			}
 			words = words[3:]
 		} else if strings.ContainsAny(words[0], `'"\$`) {
@@ -388,7 +388,7 @@ func FuzzStatus(f *testing.F) {
 			t.Errorf("state %q", st.State)
 		}
 		if st.PID < 0 || st.PID > math.MaxInt32 || st.LastExit != nil && int(int32(*st.LastExit)) != *st.LastExit {
-			t.Errorf("%+v", st)
+			t.Errorf("status: got %+v, want a PID and exit code that fit in 32 bits", st)
 		}
 		if _, err := json.Marshal(st); err != nil {
 			t.Error(err)
@@ -402,7 +402,7 @@ func TestUnitNamesUnusualAccountByID(t *testing.T) {
 		s.Scope, s.User = sdk.ScopeSystem, name
 		r, err := Manager{}.Render(t.Context(), sdk.Facts{User: name, UID: 2001}, s)
 		if err != nil || !strings.Contains(string(r.Files[0].Content), "\nUser="+want+"\n") {
-			t.Errorf("%s: %+v, %v", name, r, err)
+			t.Errorf("%s: Render: got %+v, error %v; want the User line of this case", name, r, err)
 		}
 	}
 }
