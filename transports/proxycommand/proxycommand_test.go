@@ -153,7 +153,7 @@ func TestProgramFailureGivesErrorWithCause(t *testing.T) {
 	} {
 		_, p, _, err := start(t, c.command, 0)
 		if err == nil || !errors.Is(err, sdk.ErrUnreachable) || !strings.Contains(err.Error(), strconv.Quote(c.command)) || !strings.Contains(err.Error(), c.words) {
-			t.Errorf("%s: %v", what, err)
+			t.Errorf("%s: start(c.command, 0): got %v, want ErrUnreachable naming the command and the cause", what, err)
 		}
 		if !strings.Contains(p.heard(), c.said) {
 			t.Errorf("%s: the person saw %q", what, p.heard())
@@ -171,7 +171,7 @@ func TestProgramWithoutOutputGivesConnection(t *testing.T) { // some servers sen
 	}
 	b := make([]byte, 5)
 	if _, err := io.ReadFull(conn, b); err != nil || string(b) != "hello" {
-		t.Fatal(string(b), err)
+		t.Fatalf(`reading the connection: got %q, error %v; want "hello"`, string(b), err)
 	}
 }
 
@@ -182,7 +182,7 @@ func TestProgramEndIsReported(t *testing.T) {
 	}
 	conn.Write([]byte("\n"))
 	if got := <-p.lost; got != "target: the proxy command ended: exit status 4" {
-		t.Error(got)
+		t.Errorf(`got %q, want "target: the proxy command ended: exit status 4"`, got)
 	}
 }
 
@@ -236,7 +236,7 @@ func TestProgramGetsShellDirectoryAndEnvironment(t *testing.T) {
 	want := "mine|a b|" + dir + "\n"
 	b := make([]byte, len(want))
 	if _, err := io.ReadFull(conn, b); err != nil || string(b) != want {
-		t.Errorf("%q, %v", b, err)
+		t.Errorf("reading the connection: got %q, error %v; want the program's directory and environment", b, err)
 	}
 }
 
@@ -246,7 +246,7 @@ func TestProgramThatPassesNoConnectionCausesError(t *testing.T) {
 	for what, command := range map[string]string{"nothing": "true", "text": "echo hello", "never": "sleep 60"} {
 		_, err := tr.Start(t.Context(), newPerson(), "target", sdk.Target{Proxy: sdk.Proxy{Command: command, PassesDescriptor: true}, ConnectTimeout: 200 * time.Millisecond})
 		if err == nil || !strings.Contains(err.Error(), strconv.Quote(command)) {
-			t.Errorf("%s: %v", what, err)
+			t.Errorf("%s: Start: got %v, want an error that names the command", what, err)
 		}
 	}
 }

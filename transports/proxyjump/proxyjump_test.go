@@ -181,7 +181,7 @@ func TestTransportDoesNotLogInToHopWithRefusedKey(t *testing.T) { // R2
 	o.refuse = "hop1"
 	_, _, err := dial(t, o, hops, hops[0])
 	if err == nil || !strings.Contains(err.Error(), name(hops[1])) || !strings.Contains(err.Error(), "host key unknown") {
-		t.Fatal(err)
+		t.Fatalf("dial(o, hops, hops[0]): got %v, want an error that names the hop and its unknown key", err)
 	}
 	if strings.Join(o.judged, " ") != "hop0 hop1" || strings.Join(o.asked, " ") != "hop0" {
 		t.Errorf("judged %q, agents for %q", o.judged, o.asked)
@@ -214,7 +214,7 @@ func TestErrorNamesHopThatFailed(t *testing.T) {
 	} {
 		_, _, err := dial(t, o, c.jumps, c.target)
 		if err == nil || !strings.Contains(err.Error(), "jump host "+name(c.at)+": ") || !strings.Contains(strings.ToLower(err.Error()), strings.ToLower(c.words)) {
-			t.Errorf("%s: %v", what, err)
+			t.Errorf("%s: dial(o, c.jumps, c.target): got %v, want an error that names the failed jump host and the cause", what, err)
 		}
 	}
 }
@@ -241,7 +241,7 @@ func TestLostHopIsReportedBeforeStreamEnds(t *testing.T) { // R41
 		t.Fatal("the stream ended before the lost hop was reported")
 	}
 	if len(o.lost) != 1 || !strings.HasPrefix(o.lost[0], "hop1: the connection was lost") {
-		t.Errorf("%q", o.lost)
+		t.Errorf(`got o.lost %q, want 1 entry and o.lost[0] starting with "hop1: the connection was lost"`, o.lost)
 	}
 }
 
@@ -264,7 +264,7 @@ func TestConnectionClosedByTargetIsNotReportedAsLostHop(t *testing.T) {
 	defer conn.Close()
 	io.Copy(io.Discard, conn)
 	if len(o.lost) != 0 {
-		t.Errorf("%q", o.lost)
+		t.Errorf("o.lost = %q, want nothing", o.lost)
 	}
 }
 
@@ -279,7 +279,7 @@ func TestSilentHopTimesOut(t *testing.T) {
 	for _, jumps := range [][]sdk.Hop{{silent}, {hops[0], silent}} {
 		_, _, err := dial(t, o, jumps, hops[0])
 		if err == nil || !strings.Contains(err.Error(), address(silent)) || !strings.Contains(err.Error(), "100ms") {
-			t.Error(err)
+			t.Errorf("dial(o, jumps, hops[0]): got %v, want an error that names the silent hop and the timeout", err)
 		}
 	}
 }
@@ -287,6 +287,6 @@ func TestSilentHopTimesOut(t *testing.T) {
 func TestTargetsWithoutJumpsAreRefused(t *testing.T) {
 	_, err := (&Transport{}).Dial(t.Context(), sdk.NoTransportHost{}, sdk.Target{Hop: sdk.Hop{Host: "x", Port: 22}})
 	if !errors.Is(err, sdk.ErrUnsupported) {
-		t.Error(err)
+		t.Errorf("Dial: got %v, want sdk.ErrUnsupported", err)
 	}
 }
