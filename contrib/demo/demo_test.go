@@ -29,7 +29,7 @@ func TestSmokeDemo(t *testing.T) {
 	}
 	tools := t.TempDir()
 	if out, err := exec.Command("go", "build", "-o", tools, "./terminal", "../test/lab/cmd/loopback").CombinedOutput(); err != nil {
-		t.Fatalf("%v: %s", err, out)
+		t.Fatalf("go failed: %v, output %s", err, out)
 	}
 	home, err := os.MkdirTemp("", "h") // short, because it holds sockets
 	if err != nil {
@@ -53,7 +53,7 @@ func TestSmokeDemo(t *testing.T) {
 	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) } // the script cleans up
 	cmd.WaitDelay = time.Minute
 	if out, err := cmd.CombinedOutput(); err != nil || !strings.Contains(string(out), "$ fleet audit verify") {
-		t.Fatalf("%v:\n%s", err, out)
+		t.Fatalf(`the command: got error %v, output %s; want output containing "$ fleet audit verify" and no error`, err, out)
 	}
 }
 

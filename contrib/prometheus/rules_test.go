@@ -24,7 +24,7 @@ func promtool(t *testing.T) string {
 	path, err := exec.LookPath("promtool")
 	if err != nil {
 		if os.Getenv("FLEET_PROMTOOL") == "required" {
-			t.Fatal(err)
+			t.Fatalf("finding promtool: got %v, want it installed, because FLEET_PROMTOOL=required", err)
 		}
 		t.Skip("promtool is not installed (Debian: package prometheus)")
 	}

@@ -37,7 +37,7 @@ func small(t *testing.T, planed string, s scenario, flags ...string) (r report) 
 	read := func(suffix string) []byte {
 		b, err := os.ReadFile(filepath.Join(out, s.name+suffix))
 		if err != nil {
-			t.Fatal(result, err)
+			t.Fatalf("os.ReadFile failed: result %v, %v", result, err)
 		}
 		return b
 	}
@@ -90,13 +90,13 @@ func TestScenarios(t *testing.T) { // R9, R19
 	wg.Go(func() {
 		t.Run("no check is refused", func(t *testing.T) {
 			if r := small(t, planed, scenarios[1], "-mtls", "0"); r.Wrong.Refused > 0 {
-				t.Errorf("%+v", r.Wrong)
+				t.Errorf("Wrong = %+v, want Wrong.Refused at most 0", r.Wrong)
 			}
 		})
 	})
 	t.Run("absent machines are reported", func(t *testing.T) {
 		if r := small(t, planed, scenario{name: "silence", event: silence}); r.Wrong.Absent == 0 {
-			t.Errorf("%+v", r.Wrong)
+			t.Errorf("Wrong = %+v, want Wrong.Absent other than 0", r.Wrong)
 		}
 	})
 }
@@ -122,7 +122,7 @@ func TestSummaryFindsSecondPeak(t *testing.T) {
 		r.Samples = append(r.Samples, sample{AtS: float64(i + 1), LengthS: 1, Answered: n, Wrong: wrong{Absent: i % 3, Refused: 1}})
 	}
 	if r.summarize(); r.SteadyRate != 100 || r.PeakRate != 500 || r.LaterLowRate != 95 || r.LaterHighRate != 150 || r.Wrong != (wrong{Absent: 2, Refused: 9}) {
-		t.Error(r.text())
+		t.Errorf("summary: got %v, want rates of 100, 500, 95 and 150, with 2 absent and 9 refused", r.text())
 	}
 }
 

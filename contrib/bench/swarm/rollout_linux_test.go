@@ -188,7 +188,7 @@ func TestFailedCanaryStopsRolloutWithoutCLI(t *testing.T) {
 		r.swarm.SwitchOn(m)
 	}
 	if out, err := r.fleetRun("--id", "mark", "--detach", "--", "mark").CombinedOutput(); err != nil {
-		t.Fatalf("%v: %s", err, out)
+		t.Fatalf("fleetRun failed: %v, output %s", err, out)
 	}
 	r.awaitBatch("mark", "every machine", func(b wire.Batch) bool { return b.Counts.Succeeded == n })
 	b := r.awaitBatch("bad", "the batch", func(wire.Batch) bool { return true })
@@ -257,7 +257,7 @@ func BenchmarkSubmitBatch(b *testing.B) {
 			r.swarm.Stop() // the machines would compete with fleet and the plane for the processors
 			for b.Loop() {
 				if out, err := r.fleetRun("--detach", "--canary", "2", "--", "true").CombinedOutput(); err != nil {
-					b.Fatalf("%v: %s", err, out)
+					b.Fatalf("fleetRun failed: %v, output %s", err, out)
 				}
 			}
 		})
@@ -286,7 +286,7 @@ func BenchmarkPacedBatch(b *testing.B) {
 			before := r.swarm.Claims.Load()
 			for b.Loop() {
 				if out, err := r.fleetRun(append(c.flags, "--", "true")...).CombinedOutput(); err != nil {
-					b.Fatalf("%v: %s", err, out)
+					b.Fatalf("fleetRun failed: %v, output %s", err, out)
 				}
 			}
 			b.ReportMetric(0, "ns/op")
@@ -311,7 +311,7 @@ func BenchmarkNextStep(b *testing.B) {
 			var longest time.Duration
 			for b.Loop() {
 				if out, err := r.fleetRun("--parallel", "1", "--", "true").CombinedOutput(); err != nil {
-					b.Fatalf("%v: %s", err, out)
+					b.Fatalf("fleetRun failed: %v, output %s", err, out)
 				}
 				previous := <-starts
 				for range machines - 1 {

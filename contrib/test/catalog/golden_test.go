@@ -69,7 +69,7 @@ func TestGoldenFilesMatchTheirSchemas(t *testing.T) {
 			}
 			seen[name] = true
 			if err := schemas[name].Validate(doc); err != nil {
-				t.Errorf("%s: %v", path, err)
+				t.Errorf("%s: Validate failed: %v", path, err)
 			}
 		}
 		return err

@@ -31,7 +31,7 @@ func inspect(t *testing.T, visit func(p *packages.Package, n ast.Node)) {
 	}
 	for _, p := range all {
 		if len(p.Errors) > 0 {
-			t.Fatal(p.Errors)
+			t.Fatalf("Errors = %v, want nothing", p.Errors)
 		}
 		if strings.HasSuffix(p.PkgPath, "test") || strings.Contains(p.PkgPath, "/conformance") {
 			continue

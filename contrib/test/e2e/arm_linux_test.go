@@ -37,7 +37,7 @@ func testUnderEmulation(t *testing.T, goarch, emulator, hardware string) {
 			"-ldflags", "-s -w -X main.version=" + version, "-o", in}, programs...)...)
 		cmd.Dir, cmd.Env = "../../../cmd", append(os.Environ(), "GOARCH="+goarch, "GOARM=6", "CGO_ENABLED=0")
 		if said, err := cmd.CombinedOutput(); err != nil {
-			t.Fatalf("%v: %s", err, said)
+			t.Fatalf("the command failed: %v, said %s", err, said)
 		}
 		w.must("fleet", "artifact", "build", in, "--os", "linux", "--arch", goarch, "--as", version, "--sign-key", key, "--out", out)
 		return signedBuild{dir: out}

@@ -30,7 +30,7 @@ func (w *world) installAccounts(n int) (h *lab.Host, names []string) {
 		fmt.Fprintf(&hosts, "%s@%s fingerprint=%s name=%[1]s label.env=prod\n", name, h.Addr(), w.fingerprint(h))
 	}
 	if r := w.input(hosts.String(), "fleet", "install", "--hosts", "-", "--parallel", "2", "-i", w.lab.KeyPath()); r.exit != 0 {
-		w.t.Fatal(r)
+		w.t.Fatalf("got %+v, want exit 0", r)
 	}
 	return h, names
 }
@@ -62,7 +62,7 @@ func TestRolloutGuideWorks(t *testing.T) {
 	once := strings.Join(commands(string(page)), "\n") + "\n"
 	r := system.run("sh", "-euc", "cd "+w.dir+"\n"+once+once)
 	if r.exit != 0 || !strings.Contains(r.out, "upgrade.sh") {
-		t.Fatal(r)
+		t.Fatalf(`run: got %+v, want exit 0 and r.out containing "upgrade.sh"`, r)
 	}
 	for _, name := range names {
 		if release := w.sh(h, name, "cat ~/site/release"); release != "42\n" || !strings.Contains(r.out, name+": now at 42\n") {

@@ -192,7 +192,7 @@ func TestCommandSurvivesNATReset(t *testing.T) { // R32, R34
 		proxy.Forget()
 		c.Process.Signal(syscall.SIGTERM)
 		if c.Wait(); c.ProcessState.ExitCode() != 143 {
-			t.Errorf("%s: %v: %s", how, c.ProcessState, out.String())
+			t.Errorf("%s: command: got ProcessState %v, output %s; want exit 143", how, c.ProcessState, out.String())
 		}
 	}
 

@@ -65,7 +65,7 @@ func (c console) joins(name, flags string) {
 	code, done := c.asksToJoin(flags)
 	c.must("fleet", "approve", code, "--yes", "--name", name)
 	if err := <-done; err != nil {
-		c.t.Fatalf("%v: %s", err, c.sh(c.h, c.account, "cat ~/enroll.err"))
+		c.t.Fatalf("unexpected error: %v, %s", err, c.sh(c.h, c.account, "cat ~/enroll.err"))
 	}
 	c.must("fleet", "host", "audience", name, strings.Fields(c.types("$agentd id --audience --data "+c.data, 0, "age1"))[0])
 }

@@ -40,7 +40,7 @@ func TestFactsSayWhatRunsWhere(t *testing.T) { // R18, R44
 
 	r := w.run("fleet", "run", "--fact", "reboot_due=yes", "--", "touch", "chosen")
 	if r.exit != 0 || !strings.Contains(r.String(), "this selection is based on facts") {
-		t.Error(r)
+		t.Errorf("selection by facts: got %+v, want exit 0 and a notice that it is based on facts", r)
 	}
 	w.sh(shop, "dana", "test -e chosen")
 	w.sh(office, "dana", "test ! -e chosen")

@@ -58,7 +58,7 @@ func TestOneSignalEndsWaitForInput(t *testing.T) {
 			}()
 			c.Wait()
 			if c.ProcessState.ExitCode() != 130 {
-				t.Errorf("%v: %s", c.ProcessState, &stderr)
+				t.Errorf("%v: after the signal: got %s, want exit 130", c.ProcessState, &stderr)
 			}
 		})
 	}
@@ -99,7 +99,7 @@ func endsAfterSignal(t *testing.T, c *exec.Cmd, blocked func() error) {
 	c.Process.Signal(syscall.SIGTERM)
 	defer time.AfterFunc(12*time.Second, func() { c.Process.Kill() }).Stop()
 	if c.Wait(); err != nil || c.ProcessState.ExitCode() != 130 {
-		t.Errorf("%q: %v, %v: %s", c.Args, err, c.ProcessState, &stderr)
+		t.Errorf("%q: after the signal: got error %v, ProcessState %v, %s; want exit 130", c.Args, err, c.ProcessState, &stderr)
 	}
 }
 

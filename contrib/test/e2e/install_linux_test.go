@@ -103,7 +103,7 @@ func TestInstallRefusesUnsignedAndAlteredArtifacts(t *testing.T) { // R3
 		}
 		bases, err := filepath.Glob(dir + "/fleet-agent-linux-*.json")
 		if err != nil || len(bases) == 0 {
-			t.Fatal(bases, err)
+			t.Fatalf("finding artifacts: got bases %v, error %v; want at least one", bases, err)
 		}
 		for _, b := range bases {
 			if err := spoil(strings.TrimSuffix(b, ".json")); err != nil {

@@ -137,7 +137,7 @@ Host box
 			args = append([]string{"--no-mux"}, args...)
 		}
 		if r := w.input("in", "fleet", args...); r.out != "in" || r.err != "err\n" || r.exit != 3 {
-			t.Error(mux, r)
+			t.Errorf(`input("in", "fleet", args): got mux %v, %+v; want r.out = "in", r.err = "err\n" and exit 3`, mux, r)
 		}
 	}
 	// `fleet host link` stores the jump host from -J.
@@ -404,7 +404,7 @@ func TestRefusingJumpHostIsTriedOnce(t *testing.T) {
 	list := fmt.Sprintf("dana@inner fingerprint=%[1]s label.behind=jump\neve@inner fingerprint=%[1]s label.behind=jump\n", w.fingerprint(h))
 	w.must("fleet", append([]string{"trust", "jay@" + h.Addr(), "--fingerprint", w.fingerprint(h)}, config...)...)
 	if r := w.input(list, "fleet", append([]string{"install", "--hosts", "-"}, config...)...); r.exit != 0 {
-		t.Fatal(r)
+		t.Fatalf("got %+v, want exit 0", r)
 	}
 	w.noPlugins()
 	w.sh(h, "root", "rm /home/jay/.ssh/authorized_keys")

@@ -78,7 +78,7 @@ func TestLifeOfAMachine(t *testing.T) { // R5, R6, R12, R29
 			cmd := exec.Command("sh", "-ec", script)
 			cmd.Dir = dir
 			if out, err := cmd.CombinedOutput(); err != nil {
-				t.Errorf("%s: %v: %s", script, err, out)
+				t.Errorf("%s: sh failed: %v, output %s", script, err, out)
 			}
 		}
 		here(`mkdir -p 'from/a b/empty'; head -c 9000001 /dev/urandom >from/large; printf x >"from/a b/$(printf '\377')"
@@ -202,7 +202,7 @@ func TestLifeOfAMachine(t *testing.T) { // R5, R6, R12, R29
 		// Killing the session also ends the forward.
 		w.must("fleet", "kill", "box", session)
 		if err := cmd.Wait(); cmd.ProcessState.ExitCode() != 1 {
-			t.Error(err)
+			t.Errorf("command: got %v, want exit 1", err)
 		}
 		if err := get(); err == nil {
 			t.Error("the port is still open")
@@ -413,7 +413,7 @@ func TestNothingLeaks(t *testing.T) { // R1, R18
 	secrets = append(secrets, strings.TrimSpace(w.sh(h, "dana", "cat "+data+"/installation")))
 	sessions, err := filepath.Glob(w.dir + "/home/.local/state/fleet/planes/*/session")
 	if err != nil || len(sessions) != 1 {
-		t.Fatal(sessions, err)
+		t.Fatalf("got sessions %v, error %v; want 1 entry in sessions and no error", sessions, err)
 	}
 	session, err := os.ReadFile(sessions[0])
 	if err != nil {

@@ -78,7 +78,7 @@ func TestSessionHasWhatLoginHas(t *testing.T) { // R34
 	w.prints("git", "exec", "-A", "box", "--", "sh", "-c",
 		`ssh-add -L >key.pub; for n in fleet-login@v1 fleet-order@v1 git; do ssh-keygen -Y sign -f key.pub -n $n >&2 && echo $n; done`)
 	if r := w.input("PIPED=yes", "fleet", "exec", "--env-file", "/dev/stdin", "box", "--", "printenv", "PIPED"); !strings.Contains(r.String(), "stdout: yes") {
-		t.Error(r)
+		t.Errorf(`session: got %+v, want "yes" on stdout`, r)
 	}
 	configure("ForwardAgent yes\n")
 	w.prints("dana", "exec", "box", "--", "sh", "-c", login)

@@ -35,7 +35,7 @@ func TestLongCodeCarriesAddressAndSigner(t *testing.T) { // R7, R37
 	w.fails(9, "do not match", "approve", short+strings.Repeat("-0000", 5), "--yes")
 	w.must("fleet", "approve", strings.ToLower(long), "--yes", "--name", "box")
 	if err := <-done; err != nil {
-		t.Fatalf("%v: %s", err, w.sh(h, "dana", "cat ~/enroll.err"))
+		t.Fatalf("unexpected error: %v, %s", err, w.sh(h, "dana", "cat ~/enroll.err"))
 	}
 	w.must("fleet", "run", "box", "--", "touch", "/home/dana/ordered")
 	dana.types("ls ordered", 0, "ordered")

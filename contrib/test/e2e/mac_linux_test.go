@@ -90,7 +90,7 @@ func TestDemoOnImitatedMac(t *testing.T) {
 go build -o "$0/.cache/demo/" ../../demo/terminal ../lab/cmd/loopback && chown -R root: "$0" && chmod -R a+rX,go-w "$0"`
 	key, _ = filepath.Abs(key)
 	if out, err := exec.Command("sh", "-c", checkout, h.Root()+"/opt/fleet", bin, w.macArtifact("1.0.0", key).dir).CombinedOutput(); err != nil {
-		t.Fatalf("%v: %s", err, out)
+		t.Fatalf("sh failed: %v, output %s", err, out)
 	}
 	w.allowSudo(h)
 	w.sh(h, "root", "touch /etc/mac-keeps-proc") // fleet itself runs on this host

@@ -28,7 +28,7 @@ func (w *world) typesSection(page, heading string) string {
 	system.bin = "/bin"
 	r := system.run("sh", "-euc", "cd "+w.dir+"\n"+w.sectionCommands(page, heading))
 	if r.exit != 0 {
-		w.t.Fatalf("%s: %s", heading, r)
+		w.t.Fatalf("%s: run: got %s, want exit 0", heading, r)
 	}
 	return r.out + r.err
 }

@@ -26,7 +26,7 @@ func TestOrdersWaitForMachine(t *testing.T) { // R36 to R39
 		t.Fatal(err)
 	}
 	if r := w.input("echo saved in $PWD; exit 3", "fleet", "order", "submit", "laptop", "--id", "backup", "-i", "--env", "WORD=unreadable", "--", "sh", "-s"); r.exit != 0 || r.out != "backup\n" {
-		t.Fatal(r)
+		t.Fatalf(`got %+v, want exit 0 and r.out = "backup\n"`, r)
 	}
 	for _, night := range []string{"monday", "tuesday"} {
 		w.must("fleet", "order", "submit", "laptop", "--id", night, "--replaces", "nightly", "--", "sh", "-c", "echo "+night+" >>nights")

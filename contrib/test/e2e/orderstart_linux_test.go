@@ -90,7 +90,7 @@ func TestOrdersGetLoginOfEnrollment(t *testing.T) {
 			e := w.enrollAfter("umask 027; ulimit -Sn 777; export PATH=/opt/tools:$PATH TOKEN=secret", h, "dana", "--signers", "~/people")
 			w.must("fleet", "approve", w.enrollStatus(h, "dana", "waiting").Code, "--yes", "--name", "box")
 			if err := <-e.done; err != nil {
-				t.Fatal(err, w.sh(h, "dana", "cat enroll.err"))
+				t.Fatalf("unexpected error: %v, %v", err, w.sh(h, "dana", "cat enroll.err"))
 			}
 			audience := w.sh(h, "dana", dataGlob+"/current/agentd id --audience")
 			w.must("fleet", "host", "audience", "box", strings.TrimSpace(audience))

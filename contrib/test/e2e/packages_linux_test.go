@@ -54,7 +54,7 @@ func (s *station) local(name string, args ...string) {
 	cmd := exec.CommandContext(s.t.Context(), name, args...)
 	cmd.Dir = "../../.."
 	if out, err := cmd.CombinedOutput(); err != nil {
-		s.t.Fatalf("%s %q: %v: %s", name, args, err, out)
+		s.t.Fatalf("%s %q: the command failed: %v, output %s", name, args, err, out)
 	}
 }
 
@@ -188,7 +188,7 @@ func (s *station) checkLinters() {
 	for line := range strings.Lines(report) {
 		isError := strings.HasPrefix(line, "E: ") || strings.Contains(line, ": E: ")
 		if isError && !accepted.MatchString(line) {
-			s.t.Error(line)
+			s.t.Errorf("linter output: got %v, want no errors but the accepted ones", line)
 		}
 	}
 }
@@ -204,7 +204,7 @@ func TestArchiveBelongsToRootWithEitherTar(t *testing.T) {
 PATH=$1/bin:$PATH ../../pack/archive.sh 1 "$1/x" "$1"; tar --numeric-owner -tvf "$1/x.tar.gz"`
 		out, err := exec.CommandContext(t.Context(), "sh", "-ec", script, "sh", t.TempDir(), path).CombinedOutput()
 		if err != nil || !strings.Contains(string(out), " 0/0 ") {
-			t.Errorf("%s: %v: %s", program, err, out)
+			t.Errorf(`%s: the command: got error %v, output %s; want output containing " 0/0 " and no error`, program, err, out)
 		}
 	}
 }

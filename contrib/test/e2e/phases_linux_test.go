@@ -90,7 +90,7 @@ func TestReleaseThatCrashesLaterStopsAtCanary(t *testing.T) { // R42, R47
 	}
 	const good = "exec sleep 1000\n"
 	if r := rollOut("v1", good, "1s"); r.exit != 0 {
-		t.Fatal(r)
+		t.Fatalf(`rollOut("v1", good, "1s"): got %+v, want exit 0`, r)
 	}
 	r := rollOut("v2", "until [ -e served ]; do sleep 0.1; done\n", "2m")
 	w.wantSequence(r.err, "undone, because --verify failed during the soak", "0 ok, 1 failed, 2 not begun")
@@ -124,7 +124,7 @@ func TestPatchNightNeverHasTwoMachinesDown(t *testing.T) { // R42, R47
 
 	r := w.run("fleet", "run", "--all", "--parallel", "1", "--script", patch, "--reboot", "--soak", "0", "--verify", healthy)
 	if r.exit != 0 {
-		t.Fatal(r)
+		t.Fatalf("run: got %+v, want exit 0", r)
 	}
 	var outages [][2]int64 // the hosts share one clock
 	for i, h := range hosts {
@@ -158,7 +158,7 @@ func TestOutputOverSSHGoesOnAfterReboot(t *testing.T) { // R47
 		t.Fatal(err)
 	}
 	if r := <-ended; r.exit != 0 || r.out != "patched\nhealthy\n" || !strings.Contains(r.err, "verifying the change\nagentd: the change is verified\n") {
-		t.Error(r)
+		t.Errorf("got %+v, want exit 0, the output from both boots and a verified change", r)
 	}
 }
 

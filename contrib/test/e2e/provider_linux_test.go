@@ -44,7 +44,7 @@ func (w *world) checkLingering(h *lab.Host) {
 	terminal.answers("yes", "sudo password for mo@")
 	terminal.answers(sudoPassword, "box  present")
 	if err := terminal.cmd.Wait(); err != nil || strings.Contains(terminal.screen.String(), fix) {
-		w.t.Errorf("%v: %s", err, terminal.screen.String())
+		w.t.Errorf("got error %v, %s; want no error and no advice on lingering", err, terminal.screen.String())
 	}
 	w.sh(h, "root", "test -e /var/lib/systemd/linger/mo")
 	if r := w.run("fleet", "exec", "box", "--", "true"); r.exit != 0 || r.err != "" {

@@ -32,7 +32,7 @@ func TestJoinOnHostWithHistory(t *testing.T) { // R6, R29
 	code, done := root.asksToJoin("")
 	w.must("fleet", "approve", code, "--yes", "--name", "nameless")
 	if err := <-done; err != nil {
-		t.Fatalf("%v: %s", err, w.sh(h, "root", "cat ~/enroll.err"))
+		t.Fatalf("unexpected error: %v, %s", err, w.sh(h, "root", "cat ~/enroll.err"))
 	}
 	root.types(nameless+".local/share/fleet-agent/*/current/agentd uninstall", 0, "fleet delete")
 

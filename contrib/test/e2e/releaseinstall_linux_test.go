@@ -26,14 +26,14 @@ func TestInstallLeavesReleases(t *testing.T) { // R53
 	w.install(h, "first", "first", "--label", "role=kiosk")
 	deploy := w.saveScript("deploy.sh", `cat - "$FLEET_EACH/etc/secret" >>~/installed`)
 	if r := w.input("input\n", "fleet", "run", "-l", "role=kiosk", "--release", "till=v1", "--each", w.dir+"/shops", "-i", "--script", deploy); r.exit != 0 {
-		t.Fatal(r)
+		t.Fatalf("got %+v, want exit 0", r)
 	}
 
 	w.install(h, "single", "single", "--label", "role=kiosk")
 	w.install(h, "spared", "spared", "--label", "role=kiosk", "--no-releases")
 	line := fmt.Sprintf("listed@%s fingerprint=%s name=listed label.role=kiosk\n", h.Addr(), w.fingerprint(h))
 	if r := w.input(line, "fleet", "install", "--hosts", "-", "-i", w.lab.KeyPath()); r.exit != 0 || !strings.Contains(r.err, "queued till=v1 for listed, until ") {
-		t.Fatal(r)
+		t.Fatalf(`got %+v, want exit 0 and r.err containing "queued till=v1 for listed, until "`, r)
 	}
 	for _, name := range names[:3] {
 		w.poll("the release on "+name, func() error {

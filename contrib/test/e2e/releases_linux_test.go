@@ -132,7 +132,7 @@ func (s *shops) till() planner.Summary {
 	s.t.Helper()
 	var doc struct{ Releases []planner.Summary }
 	if err := json.Unmarshal([]byte(s.mo.must("fleet", "release", "ls", "till", "--json")), &doc); err != nil || len(doc.Releases) != 1 {
-		s.t.Fatal(doc, err)
+		s.t.Fatalf("json.Unmarshal: got doc %v, error %v; want 1 entry in doc.Releases and no error", doc, err)
 	}
 	return doc.Releases[0]
 }

@@ -51,7 +51,7 @@ func repairBrokenDisk(t *testing.T, manager string) {
 			t.Errorf("got %d bytes of output", n)
 		}
 		if r := w.input("echo shell", "fleet", "shell", "box"); !strings.Contains(r.String(), "stdout: shell") {
-			t.Error(r)
+			t.Errorf(`command: got %+v, want "shell" on stdout`, r)
 		}
 		session := strings.TrimSpace(w.must("fleet", "exec", "--detach", "box", "--", "echo", "kept"))
 		w.must("fleet", "stop", "box")

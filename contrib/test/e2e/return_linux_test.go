@@ -74,11 +74,11 @@ func TestRebootKeepsItsPlaceOnHosts(t *testing.T) { // R42
 	}
 	w.releaseShutdown(hosts[second.MachineName])
 	if r := <-patched; r.exit != 0 || !strings.Contains(r.err, "2 ok") {
-		t.Fatal(r)
+		t.Fatalf(`got %+v, want exit 0 and r.err containing "2 ok"`, r)
 	}
 	for name, h := range hosts {
 		if err := h.ReadyAfter(t.Context(), 1); err != nil {
-			t.Fatalf("%s: %v", name, err)
+			t.Fatalf("%s: ReadyAfter(1) failed: %v", name, err)
 		}
 		w.holdShutdown(h)
 	}
@@ -108,7 +108,7 @@ func TestRebootKeepsItsPlaceOnHosts(t *testing.T) { // R42
 	}
 	w.sh(hosts[canary], "dana", "XDG_RUNTIME_DIR=/run/user/$(id -u) systemctl --user enable --now fleet-agent")
 	if r := <-later; r.exit != 0 {
-		t.Error(r)
+		t.Errorf("got %+v, want exit 0", r)
 	}
 }
 

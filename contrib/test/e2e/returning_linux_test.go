@@ -184,7 +184,7 @@ func (b devBox) reportsReboot() {
 	list := b.typing("sessions", "box")
 	list.ends("--full shows")
 	if screen := list.screen.String(); !regexp.MustCompile(`tidy +shutdown`).MatchString(screen) {
-		b.t.Error(screen)
+		b.t.Errorf("screen: got %v, want tidy listed with shutdown", screen)
 	}
 	next := b.typing("shell", "box", "--name", "tidy")
 	next.answers(`echo "in ${PWD##*/}"`, "in chores")

@@ -196,7 +196,7 @@ func (w *world) checkReverseForward(h *lab.Host) {
 	w.screen(&out, "licence.sock")
 	var doc wire.Forward
 	if err := json.NewDecoder(strings.NewReader(out.String())).Decode(&doc); err != nil || doc.Listen != fmt.Sprint("127.0.0.1:", doc.Port) || !doc.Reverse {
-		w.t.Fatalf("%v: %s", err, out.String())
+		w.t.Fatalf("Decode: got error %v, output %s; want a reverse forward that listens on 127.0.0.1", err, out.String())
 	}
 	const curl = "curl -s -m 20 --noproxy '*' "
 	overSocket := curl + "--unix-socket /tmp/licence.sock http://localhost/; true"

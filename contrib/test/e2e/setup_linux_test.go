@@ -138,7 +138,7 @@ for word in $(grep ^depot /home/dana/fleet.invite | cut -d' ' -f2); do if grep -
 	// The backup that the login asks for is all that a new laptop needs.
 	const lose = `cd "$0"; tar -cf ../backup.tar .ssh fleet-team .local/state/fleet; find . -mindepth 1 -delete; tar -xf ../backup.tar`
 	if out, err := exec.CommandContext(t.Context(), "sh", "-ec", lose, laptop.dir).CombinedOutput(); err != nil {
-		t.Fatalf("%v: %s", err, out)
+		t.Fatalf("the command failed: %v, output %s", err, out)
 	}
 	laptop.shows("by dana (SHA256:", "order", "show", "prices")
 	laptop.shows("tea 3", "order", "output", "prices")

@@ -62,7 +62,7 @@ func bootSharedHost(t *testing.T) sharedHost {
 	}
 	h, err := l.Host(ctx, lab.HostSpec{Name: "h1", Accounts: []lab.Account{{Name: "dana"}}})
 	if err != nil {
-		t.Fatal(errors.Join(err, l.Close()))
+		t.Fatalf("Host failed: %v", errors.Join(err, l.Close()))
 	}
 	return sharedHost{lab: l, host: h}
 }

@@ -38,7 +38,7 @@ func (w *world) runsCIRecipes() {
 		once := line + "\ngrep -x today fetched/moor/today.csv\necho yesterday >fetched/moor/today.csv\n"
 		r := w.runScript(openPipe + "export FLEET_STRICT=1\n" + once + once)
 		if r.exit != 0 || !strings.Contains(job, "FLEET_STRICT: 1") {
-			w.t.Errorf("%s: %s", job, r)
+			w.t.Errorf(`%s: runScript: got %s, want exit 0 and job containing "FLEET_STRICT: 1"`, job, r)
 		}
 	}
 }
@@ -71,7 +71,7 @@ func TestStrictModeOnHost(t *testing.T) {
 			}
 		}
 		if err := json.Unmarshal([]byte(r.out), &doc); err != nil || len(doc.Results) != 1 {
-			t.Fatal(err, r)
+			t.Fatalf("json.Unmarshal: got error %v, %v; want 1 entry in doc.Results and no error", err, r)
 		}
 		if got := doc.Results[0]; got.Stdout != "J\uFFFDrgen" || string(got.Exact) != "J\xfcrgen" {
 			t.Errorf("got %+v", got)

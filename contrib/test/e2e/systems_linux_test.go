@@ -52,7 +52,7 @@ func TestHostWithoutSystemd(t *testing.T) { // R29
 	enrolling := w.enroll(h, "root")
 	w.must("fleet", "approve", w.enrollStatus(h, "root", "waiting").Code, "--name", "board", "--yes")
 	if err := <-enrolling.done; err != nil {
-		t.Fatal(err, w.sh(h, "root", "cat ~/enroll.err"))
+		t.Fatalf("unexpected error: %v, %v", err, w.sh(h, "root", "cat ~/enroll.err"))
 	}
 	if agent := w.show("board").Agent; agent.ServiceManager != "plain" || agent.Scope != "system" {
 		t.Errorf("want the service manager plain in system scope, got %+v", agent)

@@ -84,7 +84,7 @@ func (w *world) with(b signedBuild, do func()) {
 func (w *world) sys(name string, args ...string) {
 	w.t.Helper()
 	if out, err := exec.Command(name, args...).CombinedOutput(); err != nil {
-		w.t.Fatalf("%s %v: %v: %s", name, args, err, out)
+		w.t.Fatalf("%s %v: the command failed: %v, output %s", name, args, err, out)
 	}
 }
 
@@ -423,7 +423,7 @@ func (w *world) updatesOnConnect(h *lab.Host) {
 	w.env = append(slices.Clone(clean), "FLEET_ARTIFACT_DIR="+newer.dir, "FLEET_UPDATES=notice")
 	first := w.run("fleet", "exec", "box", "--", "true") // if this command is slow, it already prints the notice
 	if first.exit != 0 {
-		t.Fatal(first)
+		t.Fatalf("run: got %v, want first.exit = 0", first)
 	}
 	await(wire.UpdateAvailable)
 	if r := w.run("fleet", "exec", "box", "--", "echo", "out"); r.exit != 0 || r.out != "out\n" || !strings.Contains(first.err+r.err, "fleet update box installs 8.4.0") {

@@ -33,7 +33,7 @@ func TestInterruptedUploadLeavesNoPartialVersion(t *testing.T) { // R3, R6
 		SSHDConfig: "UsePAM no\n", Also: []lab.Server{{Port: portNoSFTP, NoSFTP: true, SSHDConfig: "UsePAM no\n"}}})
 	archive, err := filepath.Glob(filepath.Join(bin, "artifacts", "fleet-agent-linux-amd64.tar.gz"))
 	if err != nil || len(archive) != 1 {
-		t.Fatal(archive, err)
+		t.Fatalf("got archive %v, error %v; want 1 entry in archive and no error", archive, err)
 	}
 	st, err := os.Stat(archive[0])
 	if err != nil {

@@ -63,7 +63,7 @@ func TestVendorShipsServiceManager(t *testing.T) { // R40
 		code, done := c.asksToJoin("--service-manager acme")
 		c.must("fleet", "approve", code, "--yes", "--name", "kiosk")
 		if err := <-done; err != nil {
-			t.Fatalf("%v: %s", err, c.sh(h, "erin", "cat ~/enroll.err"))
+			t.Fatalf("unexpected error: %v, %s", err, c.sh(h, "erin", "cat ~/enroll.err"))
 		}
 		c.types("cat /proc/$(pgrep -u erin -o -x agentd)/cgroup", 0, "acme.slice")
 		c.types("sh fleet-join.sh --service-manager systemd >/dev/null 2>&1 && cat /proc/$(pgrep -u erin -o -x agentd)/cgroup", 0, "/fleet-agent.service")

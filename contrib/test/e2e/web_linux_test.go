@@ -22,7 +22,7 @@ func TestWebNamesCertificateThatBrowserSees(t *testing.T) {
 	browser := &http.Client{Timeout: time.Minute, Transport: &http.Transport{TLSClientConfig: &tls.Config{InsecureSkipVerify: true}, DisableKeepAlives: true}}
 	resp, err := browser.Get(strings.TrimSpace(r.out))
 	if err != nil {
-		t.Fatal(err, r)
+		t.Fatalf("Get failed: %v, %v", err, r)
 	}
 	defer resp.Body.Close()
 	page, _ := io.ReadAll(resp.Body)

@@ -267,7 +267,7 @@ func (w *world) input(stdin, name string, args ...string) result {
 	err := c.Run()
 	var exit *exec.ExitError
 	if err != nil && !errors.As(err, &exit) {
-		w.t.Fatalf("%s %v: %v", name, args, err)
+		w.t.Fatalf("%s %v: running the command: got %v, want an exit status", name, args, err)
 	}
 	if ctx.Err() != nil {
 		w.t.Fatalf("%s %v hangs: %s", name, args, errOut.String())
@@ -279,7 +279,7 @@ func (w *world) must(name string, args ...string) string {
 	w.t.Helper()
 	r := w.run(name, args...)
 	if r.exit != 0 {
-		w.t.Fatalf("%s %s: %s", name, strings.Join(args, " "), r)
+		w.t.Fatalf("%s %s: run(name, args): got %s, want exit 0", name, strings.Join(args, " "), r)
 	}
 	return r.out
 }
@@ -318,7 +318,7 @@ func (w *world) sh(h *lab.Host, account, script string) string {
 	defer cancel()
 	out, err := h.Exec(ctx, account, "sh", "-c", script)
 	if err != nil {
-		w.t.Fatalf("%s: %v: %s", script, err, out)
+		w.t.Fatalf("%s: Exec failed: %v, output %s", script, err, out)
 	}
 	return out
 }

@@ -76,7 +76,7 @@ func mustSSH(t *testing.T, l *lab.Lab, h *lab.Host, command string) string {
 	t.Helper()
 	out, err := ssh(t, l, h, command)
 	if err != nil {
-		t.Fatalf("%s: %v\n%s", command, err, out)
+		t.Fatalf("%s: ssh(l, h, command) failed: %v, output %s", command, err, out)
 	}
 	return out
 }

@@ -81,7 +81,7 @@ func machineState(t *testing.T) string {
 	for _, argv := range [][]string{{"ip", "netns"}, {"ip", "-br", "link"}, {"ip", "route"}, {"ls", "/run"}, {"ls", "/run/systemd"}} {
 		got, err := exec.Command(argv[0], argv[1:]...).CombinedOutput()
 		if err != nil {
-			t.Fatalf("%v: %v %s", argv, err, got)
+			t.Fatalf("%v: the command failed: %v, %s", argv, err, got)
 		}
 		for line := range strings.Lines(string(got)) {
 			// Skip what belongs to labs, because other tests start and end labs at the same time.

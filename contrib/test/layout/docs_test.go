@@ -64,7 +64,7 @@ func manualPages(t *testing.T) []string {
 		return err
 	})
 	if err != nil || len(pages) < 10 {
-		t.Fatal(pages, err)
+		t.Fatalf("finding manual pages: got pages %v, error %v; want at least 10", pages, err)
 	}
 	return pages
 }

@@ -52,7 +52,7 @@ func TestManualPagesShowTheHelp(t *testing.T) {
 	for _, program := range []string{"fleet", "planed"} {
 		var out bytes.Buffer
 		if exit := programs[program]([]string{program, "__manual", dir}, command.IO{Stdout: &out, Stderr: &out, Getenv: noVariables}); exit != 0 {
-			t.Fatal(out.String())
+			t.Fatalf("got exit %v, output %q; want exit 0", exit, out.String())
 		}
 		for _, name := range listed(help(t, program, "all")) {
 			if found, _ := filepath.Glob(dir + "/*/" + program + "-" + name + ".?"); len(found) != 1 {

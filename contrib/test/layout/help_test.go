@@ -93,7 +93,7 @@ func eachHelp(t *testing.T, visit func(name, full, short string)) {
 		page := func(words []string, flag string) string {
 			var out strings.Builder
 			if app.Main(append(slices.Clip(words), flag), command.IO{Stdout: &out, Stderr: &out, Getenv: noVariables}) != 0 {
-				t.Errorf("%s %s: %s", words, flag, &out)
+				t.Errorf("%s %s: help: got %s, want exit 0", words, flag, &out)
 			}
 			return out.String()
 		}

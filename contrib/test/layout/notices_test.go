@@ -41,7 +41,7 @@ func TestNoticesRejectUnknownLicenses(t *testing.T) {
 		cmd := exec.Command(script, ".")
 		cmd.Dir = dir
 		if out, err := cmd.CombinedOutput(); (err != nil) != c.fails || !strings.Contains(string(out), c.want) {
-			t.Errorf("%s: %v: %s", name, err, out)
+			t.Errorf("%s: generating notices: got error %v, output %s; want the result and message of this case", name, err, out)
 		}
 	}
 }

@@ -64,7 +64,7 @@ func TestOnlyProgramsForMacKeepBuildID(t *testing.T) {
 	cmd.Dir = "../../.."
 	out, err := cmd.CombinedOutput()
 	if err != nil {
-		t.Fatalf("%v: %s", err, out)
+		t.Fatalf("make failed: %v, output %s", err, out)
 	}
 	builds := 0
 	for line := range strings.Lines(string(out)) {

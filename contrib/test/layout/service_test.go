@@ -26,7 +26,7 @@ func checkHardened(t *testing.T, unit string) {
 	out, err := exec.Command("systemd-analyze", "security", "--offline=yes", "--no-pager", "../../units/"+unit).CombinedOutput()
 	found := regexp.MustCompile(`Overall exposure level for \S+: ([0-9.]+)`).FindSubmatch(out)
 	if err != nil || found == nil {
-		t.Fatalf("%v: %s", err, out)
+		t.Fatalf("systemd-analyze: got error %v, output %s; want found set and no error", err, out)
 	}
 	if score, err := strconv.ParseFloat(string(found[1]), 64); err != nil || score > most {
 		t.Errorf("the exposure of %s is %s, and at most %.1f is allowed:\n%s", unit, found[1], most, out)

@@ -33,7 +33,7 @@ func TestEachMachineGetsItsOwnPatch(t *testing.T) { // R53
 	}
 	publish("v2", "daily")
 	if said := publish("v3", "--all"); strings.Contains(said, "whole version") || strings.Contains(said, "full version") {
-		t.Error(said)
+		t.Errorf(`publish("v3", "--all"): got %q, want text without "whole version" and without "full version"`, said)
 	}
 	for name := range w.agents {
 		if got := w.lastDownload(name).Downloaded.ReceivedBytes; got > 10_000 {

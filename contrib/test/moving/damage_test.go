@@ -74,7 +74,7 @@ func testDamagedFiles(t *testing.T, how string) {
 		newKey(t, w.root+"/"+name)
 		args := append([]string{"signers", "add", "--data", a.data, "--runtime", a.run}, flags...)
 		if _, errOut, exit := w.run(readFile(t, w.root+"/"+name+".pub"), w.agentd, args...); exit != 0 {
-			t.Fatal(errOut)
+			t.Fatalf("run: got exit %v, stderr %q; want exit 0", exit, errOut)
 		}
 	}
 	a.stop()

@@ -107,7 +107,7 @@ func (w *depotWorld) timed(name string, args ...string) (out string, seconds, mi
 	began := time.Now()
 	text, err := cmd.CombinedOutput()
 	if err != nil {
-		w.t.Fatalf("%s %v: %v: %s", name, args, err, text)
+		w.t.Fatalf("%s %v: the command failed: %v, text %s", name, args, err, text)
 	}
 	return string(text), time.Since(began).Seconds(), float64(cmd.ProcessState.SysUsage().(*syscall.Rusage).Maxrss) / 1024
 }

@@ -185,7 +185,7 @@ func (j *job) finish() {
 func (j *job) ranOnce() {
 	j.w.t.Helper()
 	if got := j.reaches(wire.OrderDone); got.Exit == nil || *got.Exit != 3 {
-		j.w.t.Errorf("%+v", got)
+		j.w.t.Errorf("reaches(wire.OrderDone): got %+v, want Exit set and *got.Exit = 3", got)
 	}
 	if starts := readFile(j.w.t, j.file+".ran"); starts != "run\n" {
 		j.w.t.Errorf("%s ran like this: %q", j.path, starts)

@@ -43,7 +43,7 @@ func playPatchSituations(t testing.TB, size int, observe func(w *buildWorld, s p
 	w.must("fleet", "team", "sync")
 	byUser("v3")
 	if said := byJob("v4"); strings.Contains(said, "whole version") {
-		t.Error(said)
+		t.Errorf(`byJob("v4"): got %q, want text without "whole version"`, said)
 	}
 	observe(w, patchSituation{"job-after-user", "dairy", "v3", "v4"}, build)
 

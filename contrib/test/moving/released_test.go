@@ -158,7 +158,7 @@ func TestVersionOutlastsRollbackOfAgentAndPlane(t *testing.T) { // R51
 	restartAgent(oldAgent)
 	first.finish()
 	if got := first.reaches(wire.OrderDone); !got.Succeeded() {
-		t.Errorf("%+v", got)
+		t.Errorf("order: got %+v, want success", got)
 	}
 	a.submitChanged("second", versionWithEntry(t, 2)).reaches(wire.OrderRefused)
 	w.poll("the removal of the entry", func() error {

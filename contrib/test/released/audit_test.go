@@ -29,7 +29,7 @@ func TestFirstReleaseRefusesLogWithRemovedEntries(t *testing.T) {
 		cmd.Env = append(os.Environ(), "HOME="+filepath.Join(dir, home), "FLEET_NO_INPUT=1", "FLEET_NO_MUX=1")
 		out, err := cmd.CombinedOutput()
 		if cmd.ProcessState == nil {
-			t.Fatal(err)
+			t.Fatalf("the command: got %v, want cmd.ProcessState set", err)
 		}
 		return string(out), cmd.ProcessState.ExitCode()
 	}
@@ -53,7 +53,7 @@ func TestFirstReleaseRefusesLogWithRemovedEntries(t *testing.T) {
 	data, key, url := filepath.Join(dir, "data"), filepath.Join(dir, "key"), "https://"+addr
 	created := must(old, "old", "planed", "init", "--data", data, "--url", url, "--owner", "dana")
 	if out, err := exec.Command("ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", key).CombinedOutput(); err != nil {
-		t.Fatal(err, string(out))
+		t.Fatalf("ssh-keygen failed: %v, output: %s", err, string(out))
 	}
 
 	var log bytes.Buffer
@@ -65,7 +65,7 @@ func TestFirstReleaseRefusesLogWithRemovedEntries(t *testing.T) {
 	stop := func() { plane.Process.Signal(os.Interrupt); plane.Wait() }
 	defer func() { stop() }()
 	if err := port.Await(t.Context(), addr); err != nil {
-		t.Fatal(err, log.String())
+		t.Fatalf("Await failed: %v, %q", err, log.String())
 	}
 	login := func(printed string) []string {
 		_, pin, _ := strings.Cut(printed, "ca_pin")

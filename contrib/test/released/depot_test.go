@@ -46,7 +46,7 @@ func withDepot(t *testing.T, dir string, use func(depot.BuiltIn) error) {
 	client.Close()
 	stop()
 	if serveErr := <-served; err != nil || serveErr != nil {
-		t.Fatal(err, serveErr)
+		t.Fatalf("got error %v, error %v; want no error", err, serveErr)
 	}
 }
 

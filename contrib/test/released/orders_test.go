@@ -54,7 +54,7 @@ func testReleasedPlanedOpensStoreWithOrders(t *testing.T, release Release) {
 		t.Fatal(err)
 	}
 	if n, err := s.DismissOrders(t.Context(), wire.Dismissal{All: true}, by, now); n != 1 || err != nil {
-		t.Fatal(n, err)
+		t.Fatalf("DismissOrders: got %v, error %v; want 1 order and no error", n, err)
 	}
 	paced := *sub
 	paced.ID = "b"
@@ -72,12 +72,12 @@ func testReleasedPlanedOpensStoreWithOrders(t *testing.T, release Release) {
 	defer s.Close()
 	all, _, err := s.Orders(t.Context(), store.OrderFilter{Limit: 9, Now: now}, by)
 	if err != nil || len(all) != 3 || !all[1].Terms.Resolved || all[0].State != wire.OrderWaiting || all[0].Terms.Batch != "b" || all[2].State != wire.OrderWaiting {
-		t.Error(all, err)
+		t.Errorf("Orders: got all %v, error %v; want a waiting order of batch b, a resolved one and another waiting one", all, err)
 	}
 	if found, err := s.Releases(t.Context(), by, now); err != nil || len(found.Releases) != 1 || len(found.Orders) != 1 {
-		t.Error(found, err)
+		t.Errorf("Releases: got found %v, error %v; want 1 entry in found.Releases, 1 entry in found.Orders and no error", found, err)
 	}
 	if problems, err := s.Verify(t.Context()); err != nil || len(problems) > 0 {
-		t.Error(problems, err)
+		t.Errorf("Verify: got problems %v, error %v; want no problems and no error", problems, err)
 	}
 }

@@ -44,7 +44,7 @@ func (w *workstation) run(program string, args ...string) (out string, exit int)
 	cmd.Env = []string{"HOME=" + w.home, "PATH=/usr/bin:/bin"}
 	b, err := cmd.CombinedOutput()
 	if err != nil && cmd.ProcessState == nil {
-		w.t.Fatal(err)
+		w.t.Fatalf("starting the command: got %v, want it to run", err)
 	}
 	return string(b), cmd.ProcessState.ExitCode()
 }

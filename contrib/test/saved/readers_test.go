@@ -18,10 +18,10 @@ const key = "ssh-ed25519\tAAAAC3NzaC1lZDI1NTE5AAAAIAAAAAAAAAAAAAAAAAAAAAAAAAAAAA
 func TestSigners(t *testing.T) {
 	for name, form := range Forms("# ours\n" + key) {
 		if keys, err := artifact.ParseSigners([]byte(form)); len(keys) != 1 {
-			t.Error(name, keys, err)
+			t.Errorf("ParseSigners: got name %v, keys %v, error %v; want 1 entry in keys", name, keys, err)
 		}
 		if keys, _, err := signerfile.Read([]byte(form)); len(keys) != 1 {
-			t.Error(name, keys, err)
+			t.Errorf("Read: got name %v, keys %v, error %v; want 1 entry in keys", name, keys, err)
 		}
 	}
 }
@@ -29,7 +29,7 @@ func TestSigners(t *testing.T) {
 func TestRevocationInFirstLineOfKnownHosts(t *testing.T) {
 	Files(t, "@revoked box "+key+"box "+key, func(t *testing.T, path string) {
 		if lines, err := hostkey.ReadKnownHosts([]string{path}, "box"); len(lines) != 2 || lines[0].Marker != "revoked" {
-			t.Error(lines, err)
+			t.Errorf(`ReadKnownHosts: got lines %v, error %v; want 2 lines and lines[0].Marker = "revoked"`, lines, err)
 		}
 	})
 }
@@ -37,7 +37,7 @@ func TestRevocationInFirstLineOfKnownHosts(t *testing.T) {
 func TestToken(t *testing.T) {
 	Files(t, "ft_secret\n", func(t *testing.T, path string) {
 		if token, err := localstate.TokenFile(path); token.Reveal() != "ft_secret" {
-			t.Errorf("%q, %v", token.Reveal(), err)
+			t.Errorf("TokenFile: got %q, error %v; want the token in the file", token.Reveal(), err)
 		}
 	})
 }
@@ -50,7 +50,7 @@ func TestAuditLogIsReadAndNeverCut(t *testing.T) {
 		b, _ := os.ReadFile(path)
 		n := 0
 		if err := audit.Read(bytes.NewReader(b), func(wire.AuditEntry) error { n++; return nil }); err != nil || n != 2 {
-			t.Error(n, err)
+			t.Errorf("Read: got %v, error %v; want 2 entries and no error", n, err)
 		}
 	})
 }

@@ -80,7 +80,7 @@ func TestFullYears(t *testing.T) {
 			t.Parallel()
 			out, err := exec.CommandContext(t.Context(), program, "-test.run=^TestYear$", "-test.v", "-hands=1", fmt.Sprint("-seeds=", seed)).CombinedOutput()
 			if err != nil || !strings.Contains(string(out), fmt.Sprint("--- PASS: TestYear/", seed)) {
-				t.Errorf("%v: %s", err, out)
+				t.Errorf("simulated year: got error %v, output %s; want a pass", err, out)
 			}
 		})
 	}

@@ -14,7 +14,7 @@ func TestPassesConformanceChecks(t *testing.T) {
 	env := conformance.ServiceEnv{Description: description, Host: host, Facts: host.Machine, Spec: host.Spec(sdk.ScopeSystem)}
 	for _, c := range conformance.Service(t.Context(), runit{}, env) {
 		if !c.OK {
-			t.Errorf("%s: %s", c.Name, c.Detail)
+			t.Errorf("%s: Detail = %s, want OK = true", c.Name, c.Detail)
 		}
 	}
 }
