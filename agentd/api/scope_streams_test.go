@@ -322,7 +322,7 @@ func TestWorkspaceTokenLimitsWatches(t *testing.T) { // R33
 			return nil
 		})
 		if err != seen {
-			t.Errorf("%s: Watch: got %v, want err %v", path, err, seen)
+			t.Errorf("%s: Watch: got %v, want %v", path, err, seen)
 		}
 	}
 	for _, path := range a.outside() {
@@ -343,7 +343,7 @@ func TestWorkspaceTokenLimitsWatches(t *testing.T) { // R33
 		}
 		return nil
 	}); err != seen {
-		t.Fatalf("Watch: got %v, want err %v", err, seen)
+		t.Fatalf("Watch: got %v, want %v", err, seen)
 	}
 	a.put(mine+"/meanwhile", "x")
 	for _, x := range []struct {

@@ -120,7 +120,7 @@ func TestWorkspaceTokenIsLimitedToItsWorkspace(t *testing.T) { // R31, R33
 		t.Errorf(`json.Unmarshal: got list %+v, error %v; want 1 entry in list.Sessions, list.Sessions[0].Workspace = "mine" and no error`, list, err)
 	}
 	if err := json.Unmarshal(a.ask(a.all, "GET", wire.PathSessions, "").Body.Bytes(), &list); err != nil || len(list.Sessions) != 2 {
-		t.Errorf("json.Unmarshal: got list %+v, error %v; want 2 list.Sessions and no error", list, err)
+		t.Errorf("json.Unmarshal: got list %+v, error %v; want 2 entries in list.Sessions and no error", list, err)
 	}
 	if w := a.ask(a.all, "GET", wire.PathWorkspaces, ""); w.Code != 200 || strings.Count(w.Body.String(), `"path"`) != 2 {
 		t.Errorf("GET PathWorkspaces: got status %d, body %s; want status 200 and two paths", w.Code, w.Body)

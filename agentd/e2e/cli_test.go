@@ -230,7 +230,7 @@ func TestSessionCommands(t *testing.T) { // R34
 		t.Fatalf("exit %d after the timeout of a drain", exit)
 	}
 	if _, errOut, exit = m.fleet("", "exec", "box", "--", "true"); exit != 255 || !strings.Contains(errOut, "draining") || !strings.Contains(errOut, "fleet undrain box\n") {
-		t.Fatalf(`fleet exec box -- true: got exit %v, stderr %q; want exit 255, stderr containing "draining" and containing "fleet undrain box\n"`, exit, errOut)
+		t.Fatalf(`fleet exec box -- true: got exit %v, stderr %q; want exit 255, stderr containing "draining" and "fleet undrain box\n"`, exit, errOut)
 	}
 	if _, errOut, exit = m.fleet("", "kill", "box", id, "--signal", "KILL"); exit != 0 {
 		t.Fatalf("fleet kill box: got exit %v, stderr %q; want exit 0", exit, errOut)

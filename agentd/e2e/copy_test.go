@@ -30,7 +30,7 @@ func TestCopyCommand(t *testing.T) {
 		cmd.Dir = dir
 		out, err := cmd.CombinedOutput()
 		if err != nil {
-			t.Fatalf("%s: %v: %s", script, err, out)
+			t.Fatalf("%s: sh failed: %v, output %s", script, err, out)
 		}
 		return string(out)
 	}
@@ -121,7 +121,7 @@ func TestCopyContinuesAfterLostConnections(t *testing.T) {
 			exec.Command("find", dir+"/"+to, "-name", ".fleet-tmp-*", "-delete").Run()
 		}
 		if diff, err := exec.Command("diff", "-r", dir+"/src", dir+"/"+to).CombinedOutput(); err != nil {
-			t.Errorf("%s: %v: %s", x.args, err, diff)
+			t.Errorf("%s: diff failed: %v, diff %s", x.args, err, diff)
 		}
 		if left, _ := exec.Command("find", dir+"/"+to, "-name", ".fleet-tmp-*").Output(); len(left) != 0 {
 			t.Errorf("%s: temporary files are left: %s", x.args, left)

@@ -351,7 +351,7 @@ func TestListReturnsEveryEntry(t *testing.T) {
 	}
 	enough := errors.New("enough")
 	if err := f.List(dir, func(*wire.FileInfo) error { return enough }); err != enough {
-		t.Errorf("List: got %v, want err %v", err, enough)
+		t.Errorf("List: got %v, want %v", err, enough)
 	}
 	if err := f.List("plain", nil); code(err) != wire.CodeNotADir {
 		t.Errorf(`List("plain", nil): got %v, want code wire.CodeNotADir`, err)

@@ -128,7 +128,7 @@ func TestReaderResumesWatch(t *testing.T) { // R35
 		known.apply(ev)
 	}
 	if len(known.entries) != 4 {
-		t.Errorf("known.entries = %v, want 4 known.entries", known.entries)
+		t.Errorf("known.entries = %v, want 4 entries", known.entries)
 	}
 }
 
@@ -174,14 +174,14 @@ func TestRepeatedUnsentChangesAreMerged(t *testing.T) {
 	say(wire.WatchCreated, "a")
 	say(wire.WatchCreated, "a")
 	if len(e.lines) != 5 {
-		t.Fatalf("e.lines = %q, want 5 e.lines", e.lines)
+		t.Fatalf("e.lines = %q, want 5 entries", e.lines)
 	}
 	reader, _ := e.attach(0)
 	e.append(t.Context(), wire.WatchEvent{Event: wire.WatchModified, Path: "a"})
 	e.take(t.Context(), reader, nil, 1<<20)
 	say(wire.WatchModified, "a") // not merged with the equal event before it, because a reader has already taken that event
 	if len(e.lines) != 7 {
-		t.Errorf("e.lines = %q, want 7 e.lines", e.lines)
+		t.Errorf("e.lines = %q, want 7 entries", e.lines)
 	}
 }
 

@@ -64,7 +64,7 @@ func TestPlaneSurvivesFullDisk(t *testing.T) { // R19
 		t.Fatalf("Machine: got %+v, error %v; want Presence = wire.Present and no error", m, err)
 	}
 	if out, _, exit := planed(t, "status", "--data", p.dir); exit != 0 || !strings.Contains(out, "store_error") || !strings.Contains(out, "no space left") {
-		t.Errorf(`planed status: got exit %v, stdout %q; want exit 0, stdout containing "store_error" and containing "no space left"`, exit, out)
+		t.Errorf(`planed status: got exit %v, stdout %q; want exit 0, stdout containing "store_error" and "no space left"`, exit, out)
 	}
 	before, err := owner.Machines(t.Context(), wire.MachineFilter{})
 	if err != nil {

@@ -137,7 +137,7 @@ func TestRecoverOwnerDoesNotUnlock(t *testing.T) {
 	}
 	_, errOut, exit := planed(t, "recover-owner", "--data", p.dir)
 	if exit != fault.Refused || !strings.Contains(errOut, "dana is locked") || !strings.Contains(errOut, "--owner") {
-		t.Fatalf(`planed recover-owner: got exit %v, stderr %q; want exit fault.Refused, stderr containing "dana is locked" and containing "--owner"`, exit, errOut)
+		t.Fatalf(`planed recover-owner: got exit %v, stderr %q; want exit fault.Refused, stderr containing "dana is locked" and "--owner"`, exit, errOut)
 	}
 	out, errOut, exit := planed(t, "recover-owner", "--data", p.dir, "--owner", "eve")
 	if exit != 0 {

@@ -370,7 +370,7 @@ func TestBackupMustBeRestoredBeforeUse(t *testing.T) { // R23
 	}
 	out, errOut, exit := planed(t, "restore", "--data", p.dir, backup, "--accept-lost-deletions")
 	if exit != 0 || !strings.Contains(out, "work again") || !strings.Contains(out, "ago, audit entry") {
-		t.Fatalf(`planed restore: got stdout %q, stderr %q, exit %v; want exit 0, stdout containing "work again" and containing "ago, audit entry"`, out, errOut, exit)
+		t.Fatalf(`planed restore: got stdout %q, stderr %q, exit %v; want exit 0, stdout containing "work again" and "ago, audit entry"`, out, errOut, exit)
 	}
 	p.start()
 	b.mustCheck(running)

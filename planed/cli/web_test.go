@@ -70,7 +70,7 @@ func TestPersonApprovesMachineOnWebPage(t *testing.T) { // R7
 	link := strings.SplitN(l.URL, "link=", 2)[1]
 	page := read(browser.PostForm(p.url+wire.PathSignInPage, url.Values{"link": {link}, "token": {field(read(browser.Get(l.URL)))}}))
 	if !strings.Contains(page, "Signed in as") || !strings.Contains(page, "dana") {
-		t.Fatalf(`read: got %q, want text containing "Signed in as" and containing "dana"`, page)
+		t.Fatalf(`read: got %q, want text containing "Signed in as" and "dana"`, page)
 	}
 	token := field(page)
 
@@ -90,7 +90,7 @@ func TestPersonApprovesMachineOnWebPage(t *testing.T) { // R7
 	}
 	code, poll := apply()
 	if page := read(browser.PostForm(p.url+"/approve/look", url.Values{"token": {token}, "code": {code}})); !strings.Contains(page, "They have not been verified") || !strings.Contains(page, "ops") {
-		t.Fatalf(`read: got %q, want text containing "They have not been verified" and containing "ops"`, page)
+		t.Fatalf(`read: got %q, want text containing "They have not been verified" and "ops"`, page)
 	}
 	if page := decide(code, "approve"); !strings.Contains(page, "Admitted") {
 		t.Fatalf(`decide(code, "approve"): got %q, want text containing "Admitted"`, page)

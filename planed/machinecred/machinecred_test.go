@@ -173,10 +173,10 @@ func TestRowMatchesModel(t *testing.T) { // R20
 			"rotate wrong": func(t *rapid.T) {
 				gen := rapid.SampledFrom([]int{-1, 0, current, current + 2, current + 7}).Draw(t, "generation")
 				if _, err := row.Rotate(int64(gen), secret.New("").Digest()); err != ErrGeneration {
-					t.Fatalf("Rotate: got %v, want err %v", err, ErrGeneration)
+					t.Fatalf("Rotate: got %v, want %v", err, ErrGeneration)
 				}
 				if _, err := row.Rotate(int64(current+1), secret.Digest{}); err != ErrNoDigest {
-					t.Fatalf("Rotate: got %v, want err %v", err, ErrNoDigest)
+					t.Fatalf("Rotate: got %v, want %v", err, ErrNoDigest)
 				}
 			},
 			"use": func(t *rapid.T) {

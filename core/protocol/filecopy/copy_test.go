@@ -278,11 +278,11 @@ func TestRandomTreesArriveUnchanged(t *testing.T) {
 		a.cut = 0
 		o := a.run(t)
 		if o.sent != nil || o.received != nil || len(o.problems) != 0 {
-			rt.Fatalf("%v, %v, %v", o.sent, o.received, o.problems)
+			rt.Fatalf("run: got o.sent %v, o.received %v, o.problems %v; want no o.sent, no o.received and no o.problems", o.sent, o.received, o.problems)
 		}
 		want := look(t, dir+"/from")
 		if d := difference(t, dir+"/from", dir+"/to"); d != "" {
-			rt.Error(d)
+			rt.Errorf(`difference(dir + "/from", dir + "/to"): got %q, want ""`, d)
 		}
 		var files, dirs, links, bytes int64
 		for _, e := range want {
@@ -323,7 +323,7 @@ func TestReplacedFileKeepsItsMode(t *testing.T) {
 		t.Errorf("%q", b)
 	}
 	if to, err := os.Readlink(dir + "/link"); err != nil || to != "there-small" {
-		t.Errorf("%q, %v", to, err)
+		t.Errorf(`os.Readlink(dir + "/link"): got %q, error %v; want to "there-small" and no error`, to, err)
 	}
 	if left, _ := filepath.Glob(dir + "/" + tempName + "*"); len(left) > 0 {
 		t.Errorf("%v are left", left)
@@ -342,7 +342,7 @@ func TestNewFileGetsItsModeDespiteUmask(t *testing.T) {
 		o := attempt{from: from, to: to, base: "new"}.run(t)
 		unix.Umask(before)
 		if o.sent != nil || o.received != nil {
-			t.Fatal(o.sent, o.received)
+			t.Fatalf("got o.sent %v, o.received %v; want no o.sent and no o.received", o.sent, o.received)
 		}
 		for i, mode := range modes {
 			st, err := os.Lstat(fmt.Sprintf("%s/new/%d", to, i))
@@ -366,7 +366,7 @@ func TestNewDirectoriesInheritSetgid(t *testing.T) {
 	for _, again := range []bool{false, true} {
 		a.again = again
 		if o := a.run(t); o.sent != nil || o.received != nil {
-			t.Fatal(o.sent, o.received)
+			t.Fatalf("run: got o.sent %v, o.received %v; want no o.sent and no o.received", o.sent, o.received)
 		}
 		for name, mode := range map[string]fs.FileMode{"": 0o755, "/sub": 0o755, "/sub/closed": 0o555} {
 			if st, err := os.Stat(dir + "/to/new" + name); err != nil || st.Mode() != fs.ModeDir|fs.ModeSetgid|mode {
@@ -415,7 +415,7 @@ func TestSpecialFilesAreReported(t *testing.T) {
 	write(t, dir+"/pipe", "x", 0o600)
 	o = attempt{from: dir + "/pipe", to: dir + "/from", base: "pipe", plain: true}.run(t)
 	if len(o.problems) != 1 || o.result.Files != 0 {
-		t.Errorf("%+v", o)
+		t.Errorf("run: got %+v, want 1 entry in o.problems and o.result.Files = 0", o)
 	}
 }
 
@@ -476,7 +476,7 @@ func testContinue(t *testing.T, sum Sum) {
 	write(t, dir+"/from", string(content), 0o600)
 	a := attempt{from: dir + "/from", to: dir + "/to", plain: true, cut: 6 << 20, sum: sum}
 	if o := a.run(t); o.received == nil || o.sent == nil {
-		t.Fatalf("%+v", o)
+		t.Fatalf("run: got %+v, want o.received set and o.sent set", o)
 	}
 	left, _ := filepath.Glob(dir + "/" + tempName + "*")
 	if len(left) != 1 {
@@ -549,6 +549,6 @@ func TestDirectoryWithManyFilesIsCopied(t *testing.T) {
 	}
 	o := attempt{from: dir + "/from", to: dir + "/to"}.run(t)
 	if o.received != nil || o.result.Files != n {
-		t.Errorf("%+v", o)
+		t.Errorf("run: got %+v, want no o.received and o.result.Files = %v", o, n)
 	}
 }

@@ -166,7 +166,7 @@ func TestReceiverFollowsNoLink(t *testing.T) {
 					link(1, "v", "../victim").small(1, "v", "x").up(1).over()
 				result, problems, err := f.received(t, dir+"/to", "", ReceiveOptions{Recursive: true})
 				if err != nil || len(problems) != 1 || result.Files != 1 {
-					t.Errorf("%+v, %v, %v", result, problems, err)
+					t.Errorf("received: got result %+v, problems %v, error %v; want 1 entry in problems, result.Files = 1 and no error", result, problems, err)
 				}
 				intact(t, dir)
 				if to, err := os.Readlink(dir + "/to/l"); err != nil || to != target {
@@ -187,7 +187,7 @@ func TestReceiverOfFileRefusesDirectoryAndLink(t *testing.T) {
 	for _, bad := range []frames{frames(nil).dir(1, 0, ""), frames(nil).link(0, "", "x")} {
 		dir := t.TempDir()
 		if _, _, err := bad.received(t, dir+"/to", "", ReceiveOptions{}); !errors.Is(err, ErrMalformed) {
-			t.Errorf("%v", err)
+			t.Errorf("received: got %v, want ErrMalformed", err)
 		}
 		if list, _ := os.ReadDir(dir); len(list) != 0 {
 			t.Errorf("there are %v", list)
@@ -277,7 +277,7 @@ func TestInvalidFramesOfReceiverEndTheCopy(t *testing.T) {
 			var wg sync.WaitGroup
 			wg.Go(func() {
 				if typ, _, err := NewReader(y).Next(); err != nil || typ != Large {
-					t.Errorf("%q, %v", typ, err)
+					t.Errorf("Next: got typ %q, error %v; want typ %v and no error", typ, err, Large)
 				}
 				y.Write(bad)
 				y.(interface{ CloseWrite() error }).CloseWrite()

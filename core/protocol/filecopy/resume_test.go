@@ -45,7 +45,7 @@ func TestResumedCopySendsOnlyFilesThatDiffer(t *testing.T) {
 		t.Errorf("%+v", o)
 	}
 	if d := difference(t, a.from, a.to); d != "" {
-		t.Error(d)
+		t.Errorf(`difference(a.from, a.to): got %q, want ""`, d)
 	}
 }
 
