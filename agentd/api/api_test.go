@@ -20,6 +20,7 @@ import (
 	"fleet.example/fleet/agentd/session"
 	"fleet.example/fleet/agentd/token"
 	"fleet.example/fleet/agentd/watch"
+	"fleet.example/fleet/contrib/test/port"
 	"fleet.example/fleet/core/protocol/wire"
 )
 
@@ -176,7 +177,7 @@ func TestCloseEndsAcceptOfFullListener(t *testing.T) { // R29
 // acknowledgement arrives at a closed TCP connection, TCP can discard output that the client has
 // not received yet. The client must still receive all output.
 func TestRelayedOutputReachesClientThatStillAcknowledges(t *testing.T) { // R34
-	dir := t.TempDir()
+	dir := port.SocketDir(t)
 	pair := func(network, addr string) (near, far net.Conn) {
 		l, err := net.Listen(network, addr)
 		if err != nil {

@@ -9,6 +9,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"runtime"
 	"strings"
 	"sync"
 	"syscall"
@@ -324,6 +325,9 @@ func TestUnchangedDetectsChange(t *testing.T) {
 func TestListReturnsEveryEntry(t *testing.T) {
 	f, dir := newFiles(t)
 	want := map[string]string{"plain": wire.FileRegular, "with\nnewline": wire.FileRegular, "\xff\xfe": wire.FileRegular, "dir": wire.FileDirectory, "link": wire.FileSymlink, "fifo": wire.FileFIFO}
+	if runtime.GOOS == "darwin" {
+		delete(want, "\xff\xfe") // APFS accepts only UTF-8 names
+	}
 	for n, k := range want {
 		switch k {
 		case wire.FileDirectory:

@@ -13,6 +13,7 @@ import (
 
 	"golang.org/x/crypto/ssh"
 
+	"fleet.example/fleet/contrib/test/port"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/system/agentpath"
 )
@@ -56,7 +57,7 @@ func startGateway(t *testing.T, runtime, sudoPath string) ssh.Conn {
 func TestGatewayGetsTokenForItsLogin(t *testing.T) {
 	t.Setenv("SUDO_USER", "mo")
 	t.Setenv("PATH", "/sbin")
-	runtime := t.TempDir()
+	runtime := port.SocketDir(t)
 	if err := os.Chmod(runtime, 0o700); err != nil {
 		t.Fatal(err)
 	}

@@ -16,6 +16,7 @@ import (
 
 	"fleet.example/fleet/agentd/account"
 	"fleet.example/fleet/agentd/shim"
+	"fleet.example/fleet/contrib/test/tier"
 	"fleet.example/fleet/core/protocol/wire"
 )
 
@@ -158,6 +159,7 @@ func TestFailedStartLeavesNoFiles(t *testing.T) { // R30
 // A session host that has taken the lock keeps its session, even if it then reports an error. The
 // next request for the same ID finds the session.
 func TestLateSessionHostKeepsItsSession(t *testing.T) { // R34
+	tier.NeedLinux(t) // the script uses flock(1)
 	m := newManager(t, `dir=${c#*'"dir":"'}; dir=${dir%%'"'*}; exec 9>"$dir/lock"; flock 9; echo $$ >"$dir/pid"; printf '%s' -late >&3; exec sleep 1000 3>&-`)
 	req := wire.SessionRequest{ID: wire.NewSessionID(), Argv: []string{"true"}}
 	if _, err := m.Create(t.Context(), req); !errors.Is(err, ErrUnclear) {

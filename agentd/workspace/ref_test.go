@@ -89,7 +89,7 @@ func TestSecondCheckoutDownloadsLittleAndIsIndependent(t *testing.T) {
 	w.create(wire.WorkspaceRequest{Name: "a", Repos: repos})
 	w.sh("test $(wc -c <received) -gt 500000")
 	w.create(wire.WorkspaceRequest{Name: "b", Repos: repos})
-	w.sh("test $(wc -c <received) -lt 5000 && for p in workspaces/a/.git/objects/pack/*.pack; do chmod u+w $p; truncate -s 1000 $p; done && git -C workspaces/b fsck")
+	w.sh("test $(wc -c <received) -lt 5000 && for p in workspaces/a/.git/objects/pack/*.pack; do chmod u+w $p; head -c 1000 $p >cut && cat cut >$p; done && git -C workspaces/b fsck")
 	w.create(wire.WorkspaceRequest{Name: "c", Repos: repos})
 	w.sh("git -C workspaces/c fsck")
 }
@@ -132,7 +132,7 @@ func TestFirstLineChoosesTheInterpreter(t *testing.T) {
 	if got := hint(w.enter("option")); !strings.Contains(got, "~/.local/bin") {
 		t.Errorf("the hint for a missing tool is %q", got)
 	}
-	w.sh(`sed -i 's/,"by_first_line":true//' workspaces/.records/option.json`)
+	w.sh(`f=workspaces/.records/option.json && sed 's/,"by_first_line":true//' $f >edited && cat edited >$f`)
 	if err := w.enter("option"); err != nil {
 		t.Errorf("the script of an older agent has changed its meaning: %v", err)
 	}

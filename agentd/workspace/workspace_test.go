@@ -60,6 +60,17 @@ func (w *testManager) sh(script string) string {
 	return strings.TrimSpace(string(b))
 }
 
+func (w *testManager) checkMode(path string, want os.FileMode) {
+	w.t.Helper()
+	st, err := os.Lstat(path)
+	if err != nil {
+		w.t.Fatal(err)
+	}
+	if st.Mode() != want {
+		w.t.Errorf("%s has mode %v, want %v", path, st.Mode(), want)
+	}
+}
+
 func (w *testManager) create(req wire.WorkspaceRequest) *wire.Workspace {
 	w.t.Helper()
 	got, err := w.Create(w.t.Context(), req)
@@ -100,17 +111,21 @@ func TestCreateMakesCheckouts(t *testing.T) {
 	if got.Path != filepath.Join(w.Dir, "task") {
 		t.Errorf("workspace path: got %v, want task in the manager's directory", got.Path)
 	}
-	if s := w.sh("cd " + got.Path + " && cat file repo-other/file repo-fresh/file && git branch --show-current && git -C repo-other branch --show-current && git -C repo-fresh branch --show-current && git status --short && stat -c %a file"); s != "one\ntwo\none\nmain\nother\nfresh\n640" {
-		t.Errorf(`got %q, want "one\ntwo\none\nmain\nother\nfresh\n640"`, s)
+	if s := w.sh("cd " + got.Path + " && cat file repo-other/file repo-fresh/file && git branch --show-current && git -C repo-other branch --show-current && git -C repo-fresh branch --show-current && git status --short"); s != "one\ntwo\none\nmain\nother\nfresh" {
+		t.Errorf("files and branches: got %q, want clean checkouts of main, other and fresh", s)
 	}
+	w.checkMode(filepath.Join(got.Path, "file"), 0o640)
 	if left := w.sh("ls -A workspaces"); left != ".records\ntask" {
 		t.Errorf(`sh("ls -A workspaces"): got %q, want ".records\ntask"`, left)
 	}
+}
+
+func TestCreateKeepsInheritedSetgid(t *testing.T) {
+	tier.NeedLinux(t) // on macOS, new directories do not inherit the bit
+	w := newTestManager(t)
 	w.sh("mkdir team && chmod 2770 team") // new files inherit the directory's group
-	got = w.create(wire.WorkspaceRequest{Name: "shared", Root: w.dir + "/team", Repos: []wire.WorkspaceRepo{{URL: w.repo}}})
-	if mode := w.sh("stat -c %a " + got.Path); mode != "2700" {
-		t.Errorf(`sh("stat -c %%a " + got.Path): got %q, want "2700"`, mode)
-	}
+	got := w.create(wire.WorkspaceRequest{Name: "shared", Root: w.dir + "/team", Repos: []wire.WorkspaceRepo{{URL: w.repo}}})
+	w.checkMode(got.Path, os.ModeDir|os.ModeSetgid|0o700)
 }
 
 func TestCreateAndEnterKeepChangesInCheckout(t *testing.T) {

@@ -12,6 +12,7 @@ import (
 	"net/netip"
 	"os"
 	"path/filepath"
+	"runtime"
 	"strconv"
 	"strings"
 	"syscall"
@@ -85,7 +86,7 @@ func TestOnlyProbesRunBeforeConfirmation(t *testing.T) { // R2
 		t.Fatal("a new key counts as pinned")
 	}
 	f, err := c.Facts(t.Context())
-	if err != nil || f.GOOS != "linux" || f.UID != os.Getuid() || f.Supported() != nil {
+	if err != nil || f.GOOS != runtime.GOOS || f.UID != os.Getuid() || f.Supported() != nil {
 		t.Fatalf("Facts: got %+v, error %v; want this system and UID, and a supported host", f, err)
 	}
 	target := filepath.Join(t.TempDir(), "x")

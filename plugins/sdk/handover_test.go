@@ -8,12 +8,14 @@ import (
 	"path/filepath"
 	"testing"
 	"time"
+
+	"fleet.example/fleet/contrib/test/port"
 )
 
 // TestConnectionWithoutDescriptorIsCopied sends data in both directions, and then checks that
 // closing the host's end closes the other end too.
 func TestConnectionWithoutDescriptorIsCopied(t *testing.T) {
-	socket := filepath.Join(t.TempDir(), "s")
+	socket := filepath.Join(port.SocketDir(t), "s")
 	l, err := net.Listen("unix", socket)
 	if err != nil {
 		t.Fatal(err)
@@ -64,7 +66,7 @@ func TestHandoverWithoutHostFails(t *testing.T) {
 }
 
 func TestDescriptorStaysOpenUntilHostHasIt(t *testing.T) {
-	dir := t.TempDir()
+	dir := port.SocketDir(t)
 	listen := func(name string) net.Listener {
 		l, err := net.Listen("unix", filepath.Join(dir, name))
 		if err != nil {

@@ -220,7 +220,10 @@ func TestCloseEndsProgram(t *testing.T) { // R41
 }
 
 func TestProgramGetsShellDirectoryAndEnvironment(t *testing.T) {
-	dir := t.TempDir()
+	dir, err := filepath.EvalSymlinks(t.TempDir()) // pwd prints the resolved path
+	if err != nil {
+		t.Fatal(err)
+	}
 	shell := filepath.Join(t.TempDir(), "shell")
 	if err := os.WriteFile(shell, []byte("#!/bin/sh\nA_SHELL=mine exec /bin/sh \"$@\"\n"), 0o755); err != nil {
 		t.Fatal(err)

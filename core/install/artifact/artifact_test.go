@@ -8,6 +8,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"runtime"
 	"strings"
 	"testing"
 
@@ -67,7 +68,11 @@ func TestTarAndSha256sumAcceptArchive(t *testing.T) { // R3
 		t.Fatal(err)
 	}
 	un := t.TempDir()
-	cmd := exec.Command("sh", "-c", `gzip -dc < "$1" | tar -xf - -C "$2" && cd "$2" && sha256sum -c`, "sh", filepath.Join(dir, "fleet-agent-linux-amd64.tar.gz"), un)
+	check := "sha256sum -c"
+	if runtime.GOOS == "darwin" {
+		check = "shasum -a 256 -c"
+	}
+	cmd := exec.Command("sh", "-c", `gzip -dc < "$1" | tar -xf - -C "$2" && cd "$2" && `+check, "sh", filepath.Join(dir, "fleet-agent-linux-amd64.tar.gz"), un)
 	cmd.Stdin = strings.NewReader(man.Sums())
 	if out, err := cmd.CombinedOutput(); err != nil {
 		t.Fatalf("sh failed: %v, output %s", err, out)

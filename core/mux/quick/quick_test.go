@@ -17,6 +17,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"fleet.example/fleet/contrib/test/port"
 	"fleet.example/fleet/core/protocol/wire/sessionid"
 )
 
@@ -104,7 +105,7 @@ type client struct {
 // served runs a command through a fake the mux.
 func served(t *testing.T, serve func(h *host), change ...func(*attempt)) (c client) {
 	t.Helper()
-	l, err := net.ListenUnix("unix", &net.UnixAddr{Name: filepath.Join(t.TempDir(), "s"), Net: "unix"})
+	l, err := net.ListenUnix("unix", &net.UnixAddr{Name: filepath.Join(port.SocketDir(t), "s"), Net: "unix"})
 	if err != nil {
 		t.Fatal(err)
 	}

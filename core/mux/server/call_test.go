@@ -15,6 +15,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"fleet.example/fleet/contrib/test/port"
 	"fleet.example/fleet/core/client/agentclient"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/mux"
@@ -38,7 +39,7 @@ func call(t *testing.T, run func(ctx context.Context, c *Call) int) *caller {
 func connect(t *testing.T, conf Config) net.Conn {
 	t.Helper()
 	conf.Build = mux.Build{Version: "1", Program: 7}
-	l, err := net.Listen("unix", filepath.Join(t.TempDir(), "s"))
+	l, err := net.Listen("unix", filepath.Join(port.SocketDir(t), "s"))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -17,6 +17,8 @@ import (
 
 	"golang.org/x/sys/unix"
 	"pgregory.net/rapid"
+
+	"fleet.example/fleet/contrib/test/tier"
 )
 
 // pair returns the two ends of a connection.
@@ -357,6 +359,7 @@ func TestNewFileGetsItsModeDespiteUmask(t *testing.T) {
 }
 
 func TestNewDirectoriesInheritSetgid(t *testing.T) {
+	tier.NeedLinux(t) // on macOS, new directories do not inherit the bit
 	dir := t.TempDir()
 	if err := errors.Join(os.MkdirAll(dir+"/from/sub/closed", 0o755), os.Chmod(dir+"/from/sub/closed", 0o555),
 		os.Mkdir(dir+"/to", 0o755), os.Chmod(dir+"/to", 0o775|fs.ModeSetgid)); err != nil {

@@ -37,7 +37,7 @@ target=${1-}
 case $target in gui/*) echo "Could not find domain for $target" >&2; exit 125 ;; esac
 label=${target##*/}
 run=$state/$label
-alive() { read -r stat 2>/dev/null <"/proc/$1/stat" && [ "${stat#*) Z}" = "$stat" ]; }
+alive() { ! grep -qs ') Z' "/proc/$1/stat" && kill -0 "$1" 2>/dev/null; }
 pid() { p=$(cat "$run.pid" 2>/dev/null) && alive "$p" && echo "$p"; }
 start() {
 	pid >/dev/null && return 0

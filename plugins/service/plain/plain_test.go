@@ -15,6 +15,7 @@ import (
 	"testing"
 	"time"
 
+	"fleet.example/fleet/contrib/test/tier"
 	"fleet.example/fleet/contrib/test/world"
 	"fleet.example/fleet/plugins/sdk"
 	"fleet.example/fleet/plugins/sdk/conformance"
@@ -217,6 +218,7 @@ func TestConcurrentStartsRunOneAgent(t *testing.T) {
 }
 
 func TestStopKeepsSessions(t *testing.T) { // R34
+	tier.NeedLinux(t) // the script uses setsid(1)
 	w := newWorld(t, "plain")
 	w.Program(filepath.Join(w.Data, "agentd"), "trap 'exit 0' TERM\nsetsid sleep 300 </dev/null >/dev/null 2>&1 &\necho $! >\"$(dirname \"$0\")/session\"\n"+readyAndIdle)
 	start(t, w)

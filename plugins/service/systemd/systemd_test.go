@@ -14,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"fleet.example/fleet/contrib/test/tier"
 	"fleet.example/fleet/contrib/test/world"
 	"fleet.example/fleet/plugins/sdk"
 	"fleet.example/fleet/plugins/sdk/conformance"
@@ -78,6 +79,7 @@ esac
 `
 
 func TestPassesConformanceChecks(t *testing.T) { // R29
+	tier.NeedLinux(t) // the fake systemctl reads /proc
 	w := world.New(t, "agent")
 	w.Host.F.Init = "systemd"
 	w.Bin("systemctl", systemctlFake)
