@@ -7,13 +7,14 @@ import (
 	"fleet.example/fleet/core/text/phrase"
 )
 
-// Span has the numbers from First to Last, inclusive.
+// Span is a range of revision numbers, from First to Last inclusive.
 type Span struct {
 	First int64 `json:"first"`
 	Last  int64 `json:"last"`
 }
 
-// IndexWithoutGaps returns the index that accepts the loss of the revisions from a number on.
+// IndexWithoutGaps returns the index document with which a member accepts that the depot has lost revisions, for
+// example after a restore. It closes the gaps numbered "from" or higher. Earlier gaps stay open.
 func (r *Release) IndexWithoutGaps(h Header, from int64) IndexDoc {
 	index := IndexDoc{Header: h, From: from, Lost: []Span{{max(from, r.Head()+1), h.Number}}}
 	for _, v := range r.Revisions {
@@ -29,7 +30,8 @@ func (r *Release) IndexWithoutGaps(h Header, from int64) IndexDoc {
 	return index
 }
 
-// DescribeLoss tells a person about the gaps from a number on, and what follows from accepting them.
+// DescribeLoss returns the lines that tell the user which revisions numbered "from" or higher the depot has lost, and
+// what machines will get once the user accepts the loss.
 func (r *Release) DescribeLoss(from int64) (lines []string) {
 	for _, g := range slices.Backward(r.Gaps) {
 		if g.Number < from {
@@ -53,7 +55,7 @@ func (r *Release) DescribeLoss(from int64) (lines []string) {
 	return append(lines, "  Other and new machines get the good versions that remain in the depot: fleet release ls "+r.Name)
 }
 
-// LostSpans returns the numbers whose loss members have accepted.
+// LostSpans returns the ranges of revision numbers whose loss a member has accepted, as recorded in the indexes.
 func (r *Release) LostSpans() (all []Span) {
 	for _, index := range r.Indexes {
 		for _, s := range index.Lost {
@@ -71,7 +73,8 @@ func (r *Release) IsLost(number int64) bool {
 	return slices.ContainsFunc(r.LostSpans(), covers) && r.WasRemoved(number) && r.Revision(number) == nil
 }
 
-// HasLossAfter reports whether a member has accepted a loss since a revision was signed.
+// HasLossAfter reports whether an accepted loss covers any number later than v, so that a change made after v may be
+// gone.
 func (r *Release) HasLossAfter(v *Revision) bool {
 	return slices.ContainsFunc(r.LostSpans(), func(s Span) bool { return s.Last > v.Number })
 }

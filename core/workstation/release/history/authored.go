@@ -8,20 +8,23 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// Authored is a version that relies on a key.
+// Authored describes a version that depends on a given key, so that an administrator can see what removing the key
+// would affect.
 type Authored struct {
 	Version wire.ReleaseMark
 	Good    bool
 	Did     string             // what the key did to the version, such as "published it"
 	Checks  []string           // the names of the machines that run a check that the key wrote
-	Unbound []string           // likewise, where the check does not end with the key
+	Unbound []string           // like Checks, but these machines keep running the check after the key is removed
 	Waiting []wire.OrderRecord // the waiting orders with work that the key wrote
 }
 
-// ReliesOn reports whether a revision would be held after the removal of these keys.
+// ReliesOn reports whether a revision depends on one of these keys, so that removing them from the team would put it on
+// hold.
 func (r *Release) ReliesOn(v *Revision, keys []string) bool { return r.PartOf(v, keys) != "" }
 
-// PartOf returns Authored.Did for a revision, or "" if the revision does not rely on these keys.
+// PartOf describes what these keys contributed to a revision, such as "promoted it", for Authored.Did. It returns "" if
+// the revision does not depend on them.
 func (r *Release) PartOf(v *Revision, keys []string) string {
 	addsEntries := func(o Object) bool {
 		return o.Kind == KindEntries && v.Uses(o) && slices.Contains(keys, r.Rights.SignerOf(o))
@@ -41,12 +44,12 @@ func (r *Release) PartOf(v *Revision, keys []string) string {
 	return ""
 }
 
-// AddMachinesTo adds the machines that run the check of a version, or wait for it.
+// AddMachinesTo adds to "work" the machines that run v's health check, and the orders for v that are still waiting.
 func (r *Release) AddMachinesTo(work *Authored, v *Revision) {
 	for _, m := range r.Machines {
 		switch has := m.Installed(r.Name); {
 		case has.Number != v.Number || !v.HasCheck():
-		case has.CheckUnbound || !m.Report.Rings: // an agent without rings knows no authors either
+		case has.CheckUnbound || !m.Report.Rings: // an agent that predates rings does not track who wrote a check
 			work.Unbound = append(work.Unbound, m.DisplayName())
 		default:
 			work.Checks = append(work.Checks, m.DisplayName())
@@ -59,7 +62,8 @@ func (r *Release) AddMachinesTo(work *Authored, v *Revision) {
 	}
 }
 
-// WasAllowed reports whether the author of a version has ever had the right to publish its work.
+// WasAllowed reports whether a version's work fits any limits that its author's key has ever had. A job can store a
+// version that exceeds its limits, and nobody should adopt such a version automatically.
 func (r *Release) WasAllowed(v *Revision) bool {
 	if v.Content == nil {
 		return false
@@ -68,7 +72,9 @@ func (r *Release) WasAllowed(v *Revision) bool {
 	return slices.ContainsFunc(r.Rights.past[v.AuthorKey()], func(key wire.Signer) bool { return order.WithinLimits(key, sample) == nil })
 }
 
-// WorkOf returns the versions that rely on the keys with these fingerprints, and that machines have, await or should have.
+// WorkOf returns the versions that removing the keys with these fingerprints would affect: those that depend on the
+// keys and that machines should have, and those that the keys wrote and that still have running health checks or
+// waiting orders.
 func (r *Release) WorkOf(keys []string) (list []Authored) {
 	inForce := r.InForce()
 	for _, v := range r.Versions() {
@@ -95,7 +101,8 @@ func (r *Release) WorkOf(keys []string) (list []Authored) {
 	return list
 }
 
-// GoodWorkOf returns the good revisions in use that rely on these keys, except for work that its author was never allowed to publish.
+// GoodWorkOf returns the good revisions in use that depend on these keys, which an administrator can adopt. It skips
+// work that its author was never allowed to publish.
 func (r *Release) GoodWorkOf(keys []string) []*Revision {
 	return slices.DeleteFunc(r.InUse(), func(v *Revision) bool { return !IsGood(v) || !r.ReliesOn(v, keys) || !r.WasAllowed(v) })
 }

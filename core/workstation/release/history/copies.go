@@ -11,40 +11,43 @@ import (
 	"fleet.example/fleet/core/workstation/batch/orderspec"
 )
 
-// An order carries a copy of an entry, which is sealed for its machine. A job cannot read a set, so it only passes on the
-// copies that a member has stored.
+// The depot stores each per-machine file encrypted for the team, but an order needs a copy that is encrypted for its
+// machine. A job does not have the team key, so it cannot make such copies. Members therefore store them in the depot,
+// and a job attaches them to its orders without being able to read them.
 
-// Copy says what the depot has of one entry for one machine.
+// Copy says what kind of encrypted copy of a per-machine file the depot has for a machine.
 type Copy int
 
 const (
 	NoCopy        Copy = iota
-	ExpiredCopy        // it is for the machine's admission, and too old
-	AdmissionCopy      // it is for the machine's admission
-	OwnCopy            // it is for the machine's present address
+	ExpiredCopy        // encrypted for the admission's one-time key, but too old to use
+	AdmissionCopy      // encrypted for the admission's one-time key
+	OwnCopy            // encrypted for the machine's current encryption key
 )
 
-// admissionCopyDays is how long a job passes on a copy for the address of an admission. A machine can read it for at least
-// 31 days after it has joined, which leaves a week for the order.
+// admissionCopyDays is how long a job may use a copy that was encrypted for the one-time key in a machine's admission.
+// The machine can decrypt it for at least 31 days after joining, so this leaves the order a week to arrive.
 const admissionCopyDays = 24
 
-// IsRecent reports whether a job may still pass on the document's copies for admissions.
+// IsRecent reports whether the document is new enough for a job to use the copies in it that were encrypted for an
+// admission's one-time key.
 func (d CopiesDoc) IsRecent(now time.Time) bool {
 	return now.Sub(d.At) < admissionCopyDays*24*time.Hour
 }
 
-// CopySearch has the facts about one machine and one set.
+// CopySearch is the input of ChooseCopy: one machine, and the set of per-machine files to search.
 type CopySearch struct {
 	Set      SetID
 	Name     string
 	Labels   map[string]string
-	Unjoined error // why nobody may seal a new copy for the machine, or nil
+	Unjoined error // if set, the machine has not joined, so no new copy may be encrypted for it
 
 	Stored  func(entry string) Copy
 	Entries func() (map[string]Entry, error) // a set can be large, so this is called only if the copies do not decide
 }
 
-// ChooseCopy returns the name of a machine's entry, and the copy that its order carries. With NoCopy, the caller seals a copy.
+// ChooseCopy returns the name of the per-machine file that a machine gets, and which stored copy its order should
+// carry. If it returns NoCopy without an error, the caller must encrypt a new copy.
 func (r *Release) ChooseCopy(s CopySearch) (string, Copy, error) {
 	if s.Stored(s.Name) == OwnCopy {
 		return s.Name, OwnCopy, nil
@@ -72,7 +75,8 @@ func (r *Release) ChooseCopy(s CopySearch) (string, Copy, error) {
 	return name, NoCopy, nil
 }
 
-// chooseStoredCopy is ChooseCopy for a command that cannot or must not seal a new copy.
+// chooseStoredCopy is ChooseCopy for a command that can only use existing copies: a job, which cannot decrypt the set,
+// or any command while CopySearch.Unjoined is set.
 func (r *Release) chooseStoredCopy(s CopySearch) (string, Copy, error) {
 	name, err := orderspec.ChooseEntry(s.Name, s.Labels, func(name string) bool { return s.Stored(name) != NoCopy })
 	if err != nil {

@@ -1,15 +1,21 @@
-// Package history has what a team has signed about a release, and what follows from it: the state of each version, the
-// rights of each key, and what the depot must keep. It reads and writes nothing.
+// Package history models what a team has signed about a release. From that, it derives the state of each version, the
+// rights of each key, and what the depot must keep. It does no I/O.
 //
 // # Terms
 //
-// A release is a chain of revisions. A revision is a version, a promotion of a version to more machines, new entries for
-// some machines, or the removal of the release. Its number is the time of signing. A rollback publishes an earlier version
-// under a new number. A ring is the machines that one selection chooses. A pilot is a machine that gets a version before
-// its promotion. An entry is one machine's file of --each, usually a secret, and a set is the entries that were published
-// together. A member has a full key, and a job has a limited key. A verdict is a signed record of a version's state, and a
-// claim is a job's verdict. Each retry of a version's batch begins a new round. A mark is the name and number that
-// machines see; a promotion has the mark of its version.
+//   - A revision is one signed change to a release: a version, a promotion of a version to more machines, new
+//     per-machine files, or the release's removal. Its number is the time of signing, in milliseconds. A rollback
+//     publishes an earlier version under a new number.
+//   - A mark is the name and number that identify a version to machines. A promotion has the mark of its version.
+//   - A ring is the machines that one selection chooses. A pilot is a machine that gets a version before its promotion.
+//   - An entry, in identifiers, is a per-machine file: what one machine gets from --each, usually a secret. A set is
+//     the per-machine files that were published together, and has the number of the revision that created it.
+//   - A member has a full key and the team key. A job has a limited key, and cannot decrypt releases.
+//   - A verdict is a signed record of a version's state. A claim is a job's verdict.
+//   - A round is one attempt at a version's batch. Each retry starts a new round.
+//   - A hotfix is a version that a user sends to a frozen machine by naming that machine.
+//   - A gap is a revision that is known to have existed, but is missing from the depot. An index is a member's signed
+//     record of which revisions are missing on purpose.
 //
 // # The life of a version
 //
@@ -44,7 +50,7 @@
 //
 // A promotion has a state of its own, but is good only while its version is good.
 //
-// Held is not a state. A version in any state is held while its work, its verdict or its entries rely on a key that has
+// Held is not a state. A version in any state is held while its work, its verdict or its per-machine files rely on a key that has
 // lost the right to write them (held.go). A machine that should have a held version gets nothing, until an administrator
-// keeps that version or somebody replaces it.
+// keeps that version or someone replaces it.
 package history

@@ -16,7 +16,7 @@ import (
 	"fleet.example/fleet/core/workstation/batch/orderspec"
 )
 
-// ShelfPrefix begins the names of all objects.
+// ShelfPrefix is the prefix of the name of every release object in the depot.
 const ShelfPrefix = depot.ShelfReleases
 
 // Kinds of objects.
@@ -29,7 +29,8 @@ const (
 	KindIndex   = "index"
 )
 
-// Object is the name of an object on the shelf. Nothing has verified it.
+// Object is the parsed name of a release object in the depot. The fields come from the name alone, so they are not
+// verified.
 type Object struct {
 	Name    string
 	Release string
@@ -38,7 +39,8 @@ type Object struct {
 	Signer  string // see SignerTag; empty for KindFiles
 }
 
-// ParseObject skips names that it does not understand, so that a later version can add some.
+// ParseObject parses the name of an object in the depot. It reports an unknown form as invalid instead of failing, so
+// that a newer fleet can add other names.
 func ParseObject(name string) (o Object, valid bool) {
 	rest, below := strings.CutPrefix(name, ShelfPrefix)
 	release, file, _ := strings.Cut(rest, "/")
@@ -54,18 +56,19 @@ func ParseObject(name string) (o Object, valid bool) {
 	return o, err == nil && number > 0
 }
 
-// SignerTag stands for a fingerprint in the name of a document.
+// SignerTag returns the short hash of a key's fingerprint that identifies the signer in a document's name.
 func SignerTag(fingerprint string) string {
 	sum := sha256.Sum256([]byte(fingerprint))
 	return hex.EncodeToString(sum[:8])
 }
 
-// FilesPrefix begins the names of the pieces of a version's files.
+// FilesPrefix returns the common prefix of the depot objects that hold a version's files, which are stored in pieces.
 func FilesPrefix(release string, number int64) string {
 	return fmt.Sprintf("%s%s/%s.%d.", ShelfPrefix, release, KindFiles, number)
 }
 
-// Header begins each document, and binds it to its name.
+// Header starts every document. It repeats the parts of the document's name under the signature, so that the depot
+// cannot pass one document off as another.
 type Header struct {
 	Kind    string          `json:"kind"` // with KindPrefix
 	Team    teamlist.Digest `json:"team"`
@@ -73,106 +76,125 @@ type Header struct {
 	Number  int64           `json:"number"`
 }
 
-// KindPrefix keeps a document apart from the files of a team's directory, whose signatures have the same namespace.
+// KindPrefix precedes the kind in a Header. Files in the team directory are signed in the same SSH namespace, so the
+// prefix prevents one from being mistaken for the other.
 const KindPrefix = "release-"
 
 // Head returns the header of any document.
 func (h Header) Head() Header { return h }
 
-// ObjectOf returns the name under which a signed document is kept.
+// ObjectOf returns the depot object that stores a signed document with this header.
 func (h Header) ObjectOf(file teamlist.File, signer string) Object {
 	o := Object{Release: h.Release, Kind: strings.TrimPrefix(h.Kind, KindPrefix), Number: h.Number, Signer: SignerTag(signer)}
 	o.Name = fmt.Sprintf("%s%s/%s.%d.%s.%s", ShelfPrefix, o.Release, o.Kind, o.Number, o.Signer, file.Digest().Short())
 	return o
 }
 
-// VersionDoc is a stored revision. A job cannot decrypt the body, so the fields that it needs are in plain text.
+// VersionDoc is a revision as the depot stores it. Body is encrypted with the team key, which jobs do not have, so
+// everything that a job needs is in the other fields, in plain text.
 type VersionDoc struct {
 	Header
 	Version string `json:"version"` // empty if the release is removed
-	// First is the number of the release's first version. It decides the sequence of releases.
+	// First is the number of the release's first version. fleet processes releases in that order, the oldest first.
 	First int64 `json:"first"`
-	// Submitter has the batch that publishes the version, and Canary is the number of successes that prove it.
+	// Submitter is the user who owns the version's batch at the plane. Canary is how many machines must succeed before
+	// the version is good.
 	Submitter string `json:"submitter"`
 	Canary    int    `json:"canary"`
-	// Files is the number in the names of the version's files, or 0.
+	// Files is the revision number under which the version's files are stored, or 0 if it has none. A rollback reuses
+	// the files of an earlier revision.
 	Files int64 `json:"files,omitempty"`
 	SetID
-	// Digest tells whether the same version is given again. It is a orderspec.SlowDigest, because the body may hold secrets.
+	// Digest lets fleet recognize that a user is publishing the same version again. It is an orderspec.SlowDigest,
+	// because the body may hold secrets that a fast hash would let an attacker guess.
 	Digest []byte `json:"digest"`
 	Body   []byte `json:"body"`
-	// DigestWithoutWindow is set if the version has a window, so that it can get another window for other machines.
+	// DigestWithoutWindow is Digest computed without the --window, and is set only if the version has one. It allows
+	// publishing the same version to other machines with a different window.
 	DigestWithoutWindow []byte `json:"digest_without_window,omitempty"`
-	// OwnFiles is body.Files, encrypted for the job that uploaded them and for jobs with --allow-patches, so that their
-	// next version can have a patch.
+	// OwnFiles is a copy of Body.Files, encrypted for the job that uploaded the files and for jobs with
+	// --allow-patches. Those jobs cannot read Body, but need these files to make a patch for their next version.
 	OwnFiles []byte `json:"own_files,omitempty"`
 
-	// MaxFailed is the number of failures that end the version after its canaries have succeeded, or 0.
+	// MaxFailed is the version's --max-failed: how many failures make it count as failed even after its canaries
+	// succeeded. 0 means no limit.
 	MaxFailed int `json:"max_failed,omitempty"`
 	// LastGood is the number of the latest good revision at the time of signing, or 0.
 	LastGood int64 `json:"last_good,omitempty"`
-	// Ended has the numbers of the last revisions that had failed or were cancelled at that time.
+	// Ended lists the recent revisions that had failed or been cancelled when this one was signed. If the depot later
+	// hides such a verdict, this list exposes it.
 	Ended []int64 `json:"ended,omitempty"`
-	// EntryParts is the number of documents with which this revision has begun a set of entries.
+	// EntryParts is how many documents of per-machine files were stored with this revision, so that a reader notices if
+	// one is missing.
 	EntryParts int `json:"entry_parts,omitempty"`
-	// Guarded means that a limited key has chosen the files, although another key has signed this document.
+	// Guarded means that a limited key supplied the files, and a member later signed the revision again. The orders
+	// keep the restrictions that apply to a limited key's files.
 	Guarded bool `json:"guarded,omitempty"`
 
-	// Rings is set in an upgraded team, and so are the next two fields. Without it, a good version ends all earlier ones.
+	// Rings is set if the team was upgraded when the revision was signed, and then Previous and Scope are set too. With
+	// rings, different machines can have different good versions. Without them, a good version supersedes all earlier
+	// ones.
 	Rings bool `json:"rings,omitempty"`
 	// Previous is the number of the revision before this one, or 0.
 	Previous int64 `json:"previous,omitempty"`
-	// Scope is a orderspec.SlowDigest of the selection, which Digest then leaves out. It shows a job which versions have the same ring.
+	// Scope is an orderspec.SlowDigest of the selection, which Digest then omits. A job cannot read selections, but it
+	// can compare scopes to tell whether two versions are for the same ring.
 	Scope []byte `json:"scope,omitempty"`
-	// Replaces has the numbers of the revisions to which frozen machines can return from this hotfix. It only keeps their files.
+	// Replaces lists the revisions that frozen machines had before this hotfix. Its only purpose is to keep their files
+	// from being pruned, so that those machines can be rolled back.
 	Replaces []int64 `json:"replaces,omitempty"`
 	// Deferred has the IDs of the selected machines that got no order because they were frozen.
 	Deferred []string `json:"deferred,omitempty"`
-	// Overrides has the IDs of the frozen machines that got an order because a person has named them.
+	// Overrides lists the IDs of the frozen machines that got an order anyway, because the user selected them by name.
 	Overrides []string `json:"overrides,omitempty"`
 
 	MemberFields
 }
 
-// MemberFields count only if a full member has signed them.
+// MemberFields are the parts of a VersionDoc that only a full member may set. fleet ignores them in a job's document.
 type MemberFields struct {
-	// TakesBack is the number of the good version that fleet release back has left, or 0.
+	// TakesBack is the number of the good version that this rollback moves machines away from, or 0.
 	TakesBack int64 `json:"takes_back,omitempty"`
-	// Aborts is the number of the bad revision whose rollout this rollback ends, or 0. The rollback then selects only the
-	// machines that may have begun that revision.
+	// Aborts is the number of the revision whose unfinished or failed rollout this rollback stops, or 0. Such a
+	// rollback selects only the machines that may have started installing that revision.
 	Aborts int64 `json:"aborts,omitempty"`
 	// Rollback is set by fleet release back. Older programs set only the two fields above, and not always.
 	Rollback bool `json:"rollback,omitempty"`
-	// Author is the key that wrote the work, if that is not the signer.
+	// Author is the key that wrote the work, if that is not the signer. For example, when a member rolls back to a
+	// job's version, the job stays the author, and its limits still apply.
 	Author string `json:"author,omitempty"`
-	// Reach is the key that first wrote the work, if that is not the author. Its --on still limits the version.
+	// Reach is the key that originally wrote the work, if an administrator has since become the author with fleet
+	// release keep. The version stays limited to the machines in that key's --on.
 	Reach string `json:"reach,omitempty"`
-	// Only means that the version ends all earlier ones, once it is good.
+	// Only is set by --only: once the version is good, machines that it does not select leave the release.
 	Only bool `json:"only,omitempty"`
-	// Lost has the numbers of missing revisions that the signer has confirmed.
+	// Lost lists the revisions that were missing from the depot when the signer published this one with --accept-gap.
 	Lost []int64 `json:"lost,omitempty"`
-	// Promotes is the number of the version to which this revision adds its selection, or 0.
+	// Promotes is set in a promotion. It is the number of the version that this revision extends to more machines.
 	Promotes int64 `json:"promotes,omitempty"`
-	// NoOrders means that no machine lacked the promoted version, so that the promotion needs no proof.
+	// NoOrders means that the promotion created no orders, because no machine needed one. It is therefore good
+	// immediately.
 	NoOrders bool `json:"no_orders,omitempty"`
-	// NewEntries means that this revision only replaces the entries of the machines that it selects.
+	// NewEntries means that this revision is not a version. It only replaces the per-machine files of the machines that
+	// it selects.
 	NewEntries bool `json:"new_entries,omitempty"`
-	// CopiedFrom is set if those entries are no new secrets, but copies for machines that have changed a label. It is the
-	// number of the set that has the originals.
+	// CopiedFrom is set if those files are not new secrets, but were copied for machines whose name or labels changed.
+	// It is the number of the set that holds the originals.
 	CopiedFrom int64 `json:"copied_from,omitempty"`
-	// OwnFrom keeps Release.OwnEntriesFrom by machine ID, because these entries hide which set the machines had before.
+	// OwnFrom records, by machine ID, what Release.OwnEntriesFrom returned before this revision. Once a machine
+	// installs these files, it reports this revision's number, so the earlier value could not be computed again.
 	OwnFrom map[string]int64 `json:"own_from,omitempty"`
 }
 
-// SetID names the entries of a version. It is empty if there are none.
+// SetID identifies the set of per-machine files that a version uses. It is the zero value if the version has none.
 type SetID struct {
-	Entries  int64      `json:"entries,omitempty"` // the number in their names
+	Entries  int64      `json:"entries,omitempty"` // the number of the revision that created the set
 	EachName wire.Exact `json:"each_name,omitempty"`
-	// EntriesBy is the key that began the set. No other limited key adds to it.
+	// EntriesBy is the key that created the set. Full members may add files to it, but no other limited key may.
 	EntriesBy string `json:"entries_by,omitempty"`
 }
 
-// Body is the sealed part of a version.
+// Body is the part of a version that is encrypted with the team key: what to run, and on which machines.
 type Body struct {
 	Work     orderspec.Work        `json:"work"`
 	Env      map[string]wire.Exact `json:"env,omitempty"`
@@ -181,15 +203,18 @@ type Body struct {
 	Machines Selection             `json:"machines"`
 	Files    *depot.KeptFiles      `json:"files,omitempty"`
 	Patch    *depot.KeptPatch      `json:"patch,omitempty"`
-	// MorePatches follow Patch, which is the only one that the programs of 4327fdef know.
+	// MorePatches holds any patches after the first. They are a separate field because the programs of 4327fdef read
+	// only Patch.
 	MorePatches []*depot.KeptPatch `json:"more_patches,omitempty"`
-	// MachineIDs has the ID of each machine that Machines names, by its name at the time of signing. Older programs ignore it.
+	// MachineIDs maps each name in Machines to the ID that it had at signing, so that the version follows a machine
+	// that is renamed. Older programs ignore it.
 	MachineIDs map[string]string `json:"machine_ids,omitempty"`
-	// PlainEnv means that no variable comes from --env-file. Older programs do not say that, so their variables count as secrets.
+	// PlainEnv means that no variable came from --env-file. Older programs never set it, so fleet treats their
+	// variables as secrets.
 	PlainEnv bool `json:"plain_env,omitempty"`
 }
 
-// Patches returns the patches in the sequence in which a machine tries them.
+// Patches returns the patches in the order in which a machine tries them.
 func (w *Body) Patches() []*depot.KeptPatch {
 	return slices.DeleteFunc(append([]*depot.KeptPatch{w.Patch}, w.MorePatches...), func(p *depot.KeptPatch) bool { return p == nil })
 }
@@ -206,11 +231,12 @@ type VerdictDoc struct {
 	State string    `json:"state"` // Good, Failed or Cancelled
 	Round int       `json:"round"` // of the batch
 	At    time.Time `json:"at"`
-	// Decided means that a member keeps the version good, although the plane has closed this round of its batch.
+	// Decided means that a member declared the version good with fleet release keep, regardless of how this round of
+	// its batch ended.
 	Decided bool `json:"decided,omitempty"`
-	// Aborted means that a member has taken the version back with fleet release back.
+	// Aborted means that a member stopped the version's rollout with fleet release back.
 	Aborted bool `json:"aborted,omitempty"`
-	// Results has the evidence. A job's verdict counts only as far as they prove it.
+	// Results holds the machines' signed results. fleet believes a job's verdict only if these results support it.
 	Results []SignedResult `json:"results,omitempty"`
 }
 
@@ -222,29 +248,30 @@ type SignedResult struct {
 	Proof   wire.ResultProof `json:"proof"`
 }
 
-// IndexDoc says that the revisions up to its number were removed on purpose, except for those in Kept.
+// IndexDoc tells readers that revisions are missing on purpose, so that they do not report gaps. It covers the numbers
+// from From up to its own number, except those in Kept, which must still exist.
 type IndexDoc struct {
 	Header
 	Kept []int64 `json:"kept"`
-	From int64   `json:"from,omitempty"` // the index excuses no revision with a lower number
-	// Lost has the numbers among them that no member has removed, but whose loss a member has accepted.
+	From int64   `json:"from,omitempty"` // the lowest number that the index covers
+	// Lost lists the covered numbers that were not pruned but lost by the depot, and whose loss a member accepted.
 	Lost []Span `json:"lost,omitempty"`
 }
 
-// Entry is what one machine gets of --each.
+// Entry is a per-machine file: the file or directory that one machine gets from --each.
 type Entry struct {
 	Archive []byte `json:"archive"`
-	Digest  string `json:"digest"` // random, because a job sees it
+	Digest  string `json:"digest"` // random instead of a hash, because jobs see it and could use a hash to guess the secret
 }
 
-// EntriesDoc has some entries of a set, sealed for the team.
+// EntriesDoc holds part of a set of per-machine files, encrypted with the team key.
 type EntriesDoc struct {
 	Header
-	At     time.Time `json:"at"`     // of two entries with one name, the earlier counts
+	At     time.Time `json:"at"`     // if two documents hold a file with the same name, the earlier one wins
 	Sealed []byte    `json:"sealed"` // a map[string]Entry, by the name of the machine, or by KEY=VALUE
 }
 
-// CopiesDoc has some entries of a set, each sealed for its machine.
+// CopiesDoc holds copies of per-machine files from one set, each encrypted for its machine.
 type CopiesDoc struct {
 	Header
 	At     time.Time                  `json:"at"`
@@ -263,14 +290,16 @@ type SignedDoc[T Document] struct {
 	Signer string // a fingerprint
 }
 
-// PatchPiece precedes the number of a piece. A patch has KindFiles, so that released programs remove it too.
+// PatchPiece marks an object as a piece of a patch, and follows FilesPrefix in its name. Patches are stored as
+// KindFiles so that older programs, which do not know them, still prune them.
 const PatchPiece = "patch-"
 
 func (o Object) isPatch() bool {
 	return o.Kind == KindFiles && strings.HasPrefix(o.Name, FilesPrefix(o.Release, o.Number)+PatchPiece)
 }
 
-// OfPromotion returns the part of a body that a promotion chooses. The rest is that of the version.
+// OfPromotion returns the fields of a body that a promotion stores: its machines, pacing, timing and patches.
+// Everything else comes from the promoted version.
 func (w Body) OfPromotion() Body {
 	return Body{Machines: w.Machines, MachineIDs: w.MachineIDs, Pacing: w.Pacing, Patch: w.Patch, MorePatches: w.MorePatches,
 		Work: orderspec.Work{Window: w.Work.Window, NotBefore: w.Work.NotBefore}}

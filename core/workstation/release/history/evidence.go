@@ -8,14 +8,14 @@ import (
 	"fleet.example/fleet/core/workstation/batch/orderspec"
 )
 
-// Results has verified results, at most one for each machine.
+// Results is a list of results whose signatures are verified, with at most one for each machine.
 type Results []SignedResult
 
 // MaxResults limits the results in one verdict.
 const MaxResults = 4000
 
-// Add counts each machine once. It skips failures that the plane or the depot can cause, because they say nothing about the
-// version.
+// Add adds a result, unless its machine already has one. It ignores the exit codes that an outage of the plane or the
+// depot can cause, because those say nothing about the version.
 func (all *Results) Add(result SignedResult) {
 	if result.Exit == wire.ExitPlaneUnreached || result.Exit == wire.ExitNotRun {
 		return
@@ -38,17 +38,19 @@ func (all Results) Successes() (n int) {
 // Failures counts the results with any other exit code.
 func (all Results) Failures() int { return len(all) - all.Successes() }
 
-// Evidence is what the plane and a job have shown about a version. The last four fields are zero unless its orders were read.
+// Evidence is what fleet has learned about a version from the plane and from the publishing job's verdict. The last
+// four fields are set only if fleet had to read the batch's orders.
 type Evidence struct {
-	Claimed Results     // from Revision.claim
+	Claimed Results     // the verified results in Revision.Claim
 	Batch   *wire.Batch // nil if the plane does not have it
 	Orders  int         // how many orders could prove the version: see ProvingOrders
-	Signed  Results     // of those orders
+	Signed  Results     // the verified results of those orders
 	Success bool        // the plane says that one of those orders has succeeded
 	Failure bool        // the plane says that a machine has failed; the counts of a batch also include expired orders
 }
 
-// HasBatch reports whether machines must prove a revision by running its orders.
+// HasBatch reports whether the revision is published with a batch whose results decide if it is good. That is not so
+// for a removal, for new per-machine files, or for a promotion that needed no orders.
 func (v *Revision) HasBatch() bool { return !v.Removes() && !v.NewEntries && !v.NoOrders }
 
 // ProofsNeeded returns how many successes make the version good.
@@ -62,8 +64,9 @@ func (v *Revision) FailureLimit() int {
 	return v.MaxFailed
 }
 
-// ProvingOrders returns the IDs of the orders whose results count in this round of a version's batch. A retry normally
-// starts the proof again. The first round still counts if nothing could have ended it.
+// ProvingOrders returns the IDs of the orders whose results count in this round of a version's batch. After a retry,
+// normally only the new round counts. The first round still counts if the version has neither canaries nor --max-failed
+// and no member ended it, because then the retry is not a second attempt at a failed version.
 func (v *Revision) ProvingOrders(round int) []string {
 	ids := []string{orderspec.OrderID(v.BatchID(), round)}
 	canFail := v.Canary > 0 || v.FailureLimit() > 0
@@ -80,7 +83,8 @@ func (s *SignedVerdict) says(state string) bool { return s != nil && s.Doc.State
 
 func (s *SignedVerdict) saysEnded() bool { return s.says(Failed) || s.says(Cancelled) }
 
-// covers reports whether the verdict is about this round of the batch, or a later round. A retry outdates a verdict.
+// covers reports whether the verdict was signed for this round of the batch or a later one. If not, the batch has been
+// retried since, and the verdict is out of date.
 func (s *SignedVerdict) covers(round int) bool { return s != nil && s.Doc.Round >= round }
 
 func (s *SignedVerdict) signedAt() time.Time {

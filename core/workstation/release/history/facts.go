@@ -6,23 +6,24 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// facts is all that decides the state of a version. Each field is one observation; verdict.go has the rules.
+// facts holds the observations that decide a version's state. This file collects them, and decideState applies the
+// rules.
 type facts struct {
 	needsNoProof bool // the revision has no orders that could prove it
 
-	// Machines have signed these.
+	// These two come from results that machines signed.
 	canariesSucceeded bool
 	failureSigned     bool // enough failures to end the version, by its own pacing
 
-	// A full member has signed these. That member may have left since.
+	// These come from the verdict of someone who was a full member, and who may have left the team since.
 	recordedGood     bool
 	recordedEnd      string // Failed or Cancelled, unless a retry has followed; otherwise ""
 	keptByMember     bool   // with fleet release keep, and no retry has followed
 	recorderIsMember bool   // the signer is still a full member
 
-	// These lack the signed result or verdict that would settle them.
+	// These are only indications: no signed result or member's verdict confirms them.
 	resultsForgotten bool   // the plane no longer has a successful result
-	endReported      bool   // the plane, a job or a narrowed key says that the version has ended
+	endReported      bool   // the plane, a job or a key that is now limited says that it failed or was cancelled
 	oldJobEnd        string // Failed or Cancelled, if a job that records no results is the only witness; otherwise ""
 	endHidden        bool   // a later revision lists the version as ended, and the depot lacks that verdict
 	seemsProved      bool   // a verdict, a later revision or the machines suggest that the version was good
@@ -72,7 +73,7 @@ func (e Evidence) round() int {
 	return e.Batch.Round
 }
 
-// provedAtPlane reports whether the plane has enough signed successes.
+// provedAtPlane reports whether enough of the results that the plane holds are successes signed by machines.
 func (q inquiry) provedAtPlane() bool {
 	needed := q.v.ProofsNeeded()
 	if q.round() > 0 && q.Orders > 0 {
@@ -81,7 +82,8 @@ func (q inquiry) provedAtPlane() bool {
 	return q.Signed.Successes() >= needed
 }
 
-// provedByJob reports whether the job's verdict has enough signed successes, from a round that no member has ended.
+// provedByJob reports whether the job's verdict contains enough signed successes. They do not count if a member marked
+// that round, or a later one, as failed or cancelled.
 func (q inquiry) provedByJob() bool {
 	if q.Claimed.Successes() < q.v.ProofsNeeded() {
 		return false
@@ -90,8 +92,8 @@ func (q inquiry) provedByJob() bool {
 	return !overruled
 }
 
-// memberHasEnded reports whether a member has ended any round. A narrowed key does not count, because it may have written
-// the verdict after it lost that right.
+// memberHasEnded reports whether a member's verdict says that the version failed or was cancelled, in any round. It
+// ignores a key that has since been limited, because that key may have written the verdict after losing the right to.
 func (q inquiry) memberHasEnded() bool {
 	return q.v.Verdict.saysEnded() && !q.r.Rights.WasNarrowed(q.v.Verdict.Signer)
 }
@@ -107,7 +109,7 @@ func (q inquiry) recordedEnd() string {
 	return q.v.Verdict.Doc.State
 }
 
-// jobReportsEnd reports whether the job's verdict ends the latest round.
+// jobReportsEnd reports whether the job's verdict says that the latest round failed or was cancelled.
 func (q inquiry) jobReportsEnd() bool {
 	round := q.round()
 	if q.v.Verdict.says(Good) {
@@ -137,7 +139,8 @@ func (q inquiry) failureSigned(proved bool) bool {
 	return q.planeReportsFailure(proved) && q.v.isEndedBy(q.Signed, q.round(), proved)
 }
 
-// isEndedBy reports whether the signed results of one round end a version, by the pacing that its author has signed.
+// isEndedBy reports whether the signed results of one round mean that the version failed. Until the canaries succeed,
+// one failure is enough. After that, it takes the --max-failed that the author signed.
 func (v *Revision) isEndedBy(signed Results, round int, proved bool) bool {
 	retriesCanaries := round > 0 && signed.Successes() < v.Canary
 	if !proved || retriesCanaries {
@@ -157,7 +160,8 @@ func (q inquiry) endReported(proved bool) bool {
 	return q.Batch.State == wire.BatchCancelled || q.planeReportsFailure(proved)
 }
 
-// oldJobEnd concerns the format without rings, in which a job's verdict can lack results.
+// oldJobEnd returns Failed or Cancelled if a job's verdict is the only record that the version ended, and otherwise "".
+// It applies only to versions without rings, whose verdicts may contain no results to verify.
 func (q inquiry) oldJobEnd() string {
 	if !q.v.Rings && q.batchForgotten() && q.jobReportsEnd() {
 		return q.v.Claim.Doc.State
@@ -181,7 +185,8 @@ func (q inquiry) endHidden() bool {
 	return false
 }
 
-// mayReportEnd reports whether a key's list of ended versions counts. A job speaks only for its own versions.
+// mayReportEnd reports whether to believe VersionDoc.Ended in a revision that this key signed. A member may report on
+// any version, but a job only on its own.
 func (q inquiry) mayReportEnd(signer string) bool {
 	isMember := q.r.Rights.WasFull(signer) && !q.r.Rights.WasNarrowed(signer)
 	return isMember || signer == q.v.Signer
@@ -200,7 +205,8 @@ func (q inquiry) seemsProved() bool {
 	case v.Promotes != 0: // the pilots have the version without this promotion
 		return false
 	}
-	// A retry hides the earlier results. A member or a job records them first, but a person with only a token cannot.
+	// After a retry, the plane no longer shows the earlier round's results. Members and jobs store a verdict before
+	// they retry, but a user with only a token cannot, so installed machines may be the only sign that it was good.
 	unrecordedRetry := q.round() > 0 && v.Claim == nil
 	return unrecordedRetry && !q.Success && q.installations() >= v.ProofsNeeded()
 }

@@ -10,7 +10,9 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// FateOf says what has become of a version that a command has sent, or returns "". v is nil if it was removed.
+// FateOf returns the sentence that a command prints after its batch, saying what became of the version, such as "app=v2
+// has failed; machines that come online or join later get v1". It returns "" if the release is empty or has a gap. v is
+// nil if the depot no longer has the revision.
 func (r *Release) FateOf(mark wire.ReleaseMark, v *Revision) string {
 	good := slices.DeleteFunc(r.InForce(), func(v *Revision) bool { return !IsGood(v) })
 	switch {
@@ -48,8 +50,8 @@ func (r *Release) FateOf(mark wire.ReleaseMark, v *Revision) string {
 	return fmt.Sprintf("%s %s; machines that come online or join later get %s", what, StateWords(v.State), fallback)
 }
 
-// fallbacksOf returns the versions that machines get instead of a failed or cancelled version. A job cannot read selections,
-// so its result has all versions in force down to the latest version of the same ring.
+// fallbacksOf returns the versions that machines get instead of a failed or cancelled one. A job cannot read
+// selections, so for a job it returns every version in force, down to the latest one of the same ring.
 func (r *Release) fallbacksOf(ended *Revision) (list []*Revision) {
 	all := r.Candidates()
 	for _, v := range r.InForce() {
@@ -63,7 +65,7 @@ func (r *Release) fallbacksOf(ended *Revision) (list []*Revision) {
 	return list
 }
 
-// StateWords returns the words that follow a version in a sentence about its state.
+// StateWords returns the phrase for a state, such as "has failed", to follow a version's name in a sentence.
 func StateWords(state string) string {
 	switch state {
 	case Failed:
@@ -81,7 +83,8 @@ func StateWords(state string) string {
 // CodeUndecided is the code of the error for a version that needs a member's decision.
 const CodeUndecided = "release_undecided"
 
-// UndecidedError explains an undecided version, with the ways to decide.
+// UndecidedError returns the error for an undecided version, with the commands that a member can run to decide its
+// state.
 func UndecidedError(v *Revision) *fault.Error {
 	if v.Base != nil && v.Base.State == Undecided {
 		v = v.Base

@@ -13,7 +13,8 @@ import (
 // newFor is how long after its admission a machine counts as new.
 const newFor = 24 * time.Hour
 
-// IsSettingUp reports whether the release is a part of the machine's first set-up, which waits for no freeze and no window.
+// IsSettingUp reports whether installing the release is part of the machine's initial setup. A new machine needs its
+// software immediately, so that installation ignores the fleet.freeze and fleet.window labels.
 func (r *Release) IsSettingUp(m *Machine) bool {
 	if m.Installed(r.Name).Version != "" {
 		return false
@@ -25,14 +26,14 @@ func (r *Release) IsSettingUp(m *Machine) bool {
 	admitted := m.Report.AdmittedAt.Time
 	isNew := admitted.IsZero() || r.Rights.Now.Sub(admitted) < newFor
 	cameLater := r.Exists() && admitted.UnixMilli() > r.First()
-	if len(m.Report.Has) == 0 { // a spare can lie on a shelf, and a new machine can precede the first release
+	if len(m.Report.Has) == 0 { // a spare may be unused for months, and a new machine may be older than the release
 		return isNew || cameLater
 	}
-	return isNew && cameLater // the set-up has installed only some releases so far
+	return isNew && cameLater // a new machine that has installed only some of its releases so far
 }
 
-// IsFrozen reports whether a label keeps the machine at its version, or without one. The replacement of a frozen machine is
-// frozen from the start.
+// IsFrozen reports whether the fleet.freeze label keeps the machine from changing its version of this release. The
+// label does not apply during initial setup, unless the machine replaces one that was frozen.
 func (r *Release) IsFrozen(m *Machine) bool {
 	return releasestate.Freezes(m.Labels, r.Name) && (m.replacesFrozen() || !r.IsSettingUp(m))
 }
@@ -46,7 +47,8 @@ func (m *Machine) replacesFrozen() bool {
 	return false
 }
 
-// InheritedVersion returns the name of the version that a frozen replacement still lacks, or "".
+// InheritedVersion returns the name of the version that a machine must install because it replaces a machine that was
+// frozen at that version. It returns "" for other machines, and once a version is installed.
 func (r *Release) InheritedVersion(m *Machine) string {
 	if !r.IsFrozen(m) || m.Installed(r.Name).Version != "" {
 		return ""
@@ -54,7 +56,8 @@ func (r *Release) InheritedVersion(m *Machine) string {
 	return m.Labels[releasestate.FrozenAtPrefix+r.Name]
 }
 
-// FrozenAt returns the good version that a frozen machine has or inherits, or nil.
+// FrozenAt returns the good version at which a machine is frozen: the installed one, or the one that it inherits from
+// the machine that it replaces. It returns nil if the machine is not frozen, or there is no such version.
 func (r *Release) FrozenAt(m *Machine) *Revision {
 	if !r.IsFrozen(m) {
 		return nil
@@ -67,7 +70,8 @@ func (r *Release) FrozenAt(m *Machine) *Revision {
 	return r.GoodVersionOn(m)
 }
 
-// GoodVersionOn returns the version that a machine has, or nil if that version is not good or has ended.
+// GoodVersionOn returns the version that is installed on a machine. It returns nil if that version is not good, or is
+// below the release's Floor.
 func (r *Release) GoodVersionOn(m *Machine) *Revision {
 	number := m.Installed(r.Name).Number
 	installed := slices.DeleteFunc(slices.Clone(r.Revisions), func(v *Revision) bool { return v.Mark().Number != number || !IsGood(v) })
@@ -77,8 +81,8 @@ func (r *Release) GoodVersionOn(m *Machine) *Revision {
 	return cmp.Or(Candidates(installed).Assign(m).Target, installed[0])
 }
 
-// ReplacedOn returns VersionDoc.Replaces for a revision that these machines get. Nothing else remembers where a frozen
-// machine was, because it has skipped the versions in between.
+// ReplacedOn returns VersionDoc.Replaces for a new revision that goes to these machines: the versions at which any of
+// them are frozen. A frozen machine skipped the versions in between, so nothing else records what to roll it back to.
 func (r *Release) ReplacedOn(machines []*Machine) (numbers []int64) {
 	for _, m := range machines {
 		installed := r.FrozenAt(m)
@@ -96,7 +100,7 @@ func (r *Release) ReplacedOn(machines []*Machine) (numbers []int64) {
 	return slices.Compact(numbers)
 }
 
-// replacedBy returns the revisions in a hotfix's Replaces that the depot has.
+// replacedBy returns the revisions listed in a hotfix's Replaces, skipping any that the depot no longer has.
 func (r *Release) replacedBy(hotfix *Revision) (list []*Revision) {
 	for _, number := range hotfix.Replaces {
 		if v := r.Revision(number); v != nil {

@@ -23,14 +23,15 @@ func HeldError(v *Revision, format string, args ...any) *fault.Error {
 
 // SetBody gives a version its decrypted body, and notes whether the version is damaged or held.
 func (r *Release) SetBody(v *Revision, opened Body) {
-	if !v.NewEntries { // an entry belongs to the name, not to the machine
+	if !v.NewEntries { // a per-machine file belongs to a name, so it does not follow a rename
 		opened.Machines = r.followRenames(opened.Machines, opened.MachineIDs)
 	}
 	if v.Promotes != 0 {
 		r.setPromotion(v, opened)
 		return
 	}
-	// The limits of a key judge the work, so nothing else may decide what the orders contain.
+	// The author's limits are checked against the work below. Take these fields from the revision's document, so that
+	// the work that is checked is the work that the orders will contain.
 	opened.Work.Release = new(v.Mark())
 	opened.Work.Each = ""
 	if v.Entries != 0 {
@@ -55,8 +56,9 @@ func (w Body) isConsistentWith(v *Revision) bool {
 	return len(w.Work.Argv) > 0 && namesFiles == hasArchive && namesFiles == hasPieces
 }
 
-// confineToAuthor applies the author's present limits to the work of a version, as a machine would. Otherwise a member who
-// signs the orders would lend her rights to a job. It returns why the version is held, or nil.
+// confineToAuthor applies the author's current limits to a version's work, as a machine would. Members sign the orders
+// of later syncs with their own keys, so without this a job could use them to run work that it may not run itself. It
+// returns the reason why the version is held, or nil.
 func (r *Release) confineToAuthor(v *Revision) error {
 	key, listed := teamlist.FindKey(r.Rights.Keys, v.AuthorKey())
 	if !listed {
@@ -82,16 +84,19 @@ func (r *Release) CheckStillFull(v *Revision) error {
 	return nil
 }
 
-// WithinReach narrows a version's selection to the machines that its first author reaches.
+// WithinReach restricts "matches" to the machines that the version's original author has access to. A key that was
+// added with --on must not reach other machines through a release.
 func (r *Release) WithinReach(v *Revision, matches func(*Machine) bool) func(*Machine) bool {
 	origin := v.Origin()
 	return func(m *Machine) bool { return matches(m) && r.Rights.Reaches(origin, m.Address) }
 }
 
-// CheckPublisher returns an error unless the key that has published a version could sign its orders today.
+// CheckPublisher returns an error if the version is unreadable, or if its author would not be allowed to publish it
+// today.
 func (v *Revision) CheckPublisher() error { return cmp.Or(v.Unreadable, v.Held) }
 
-// CheckEntries returns an error if a key has added entries that it could not add today. It needs only their names.
+// CheckEntries returns an error if some of a version's per-machine files were signed by a key that may no longer add
+// them. It looks only at object names, so it downloads nothing.
 func (r *Release) CheckEntries(v *Revision) error {
 	if v.Entries == 0 {
 		return nil
@@ -104,8 +109,8 @@ func (r *Release) CheckEntries(v *Revision) error {
 	return nil
 }
 
-// CheckNotHeld returns an error if a version is held: its work, its verdict or its entries rely on a key that has lost the
-// right to write them. No member signs orders for a held version.
+// CheckNotHeld returns an error if a version is held, which means that its work, its verdict or its per-machine files
+// depend on a key that has since been removed or restricted. fleet creates no orders for a held version.
 func (r *Release) CheckNotHeld(v *Revision) error {
 	if err := v.CheckPublisher(); err != nil {
 		return err

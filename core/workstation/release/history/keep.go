@@ -5,7 +5,8 @@ import (
 	"slices"
 )
 
-// InUse returns the revisions that machines get now or after one rollback, and the revisions that supply their entries.
+// InUse returns the revisions that machines get now or would get after one rollback, and those that supply their
+// per-machine files.
 func (r *Release) InUse() []*Revision {
 	withFiles := r.Needed(FewestGood)
 	for _, m := range r.Machines {
@@ -20,7 +21,7 @@ func (r *Release) InUse() []*Revision {
 	})
 }
 
-// ToKeep returns the revisions that are held or undecided.
+// ToKeep returns the revisions that fleet release keep has to deal with: those in use that are held or undecided.
 func (r *Release) ToKeep() []*Revision {
 	return slices.DeleteFunc(r.InUse(), func(v *Revision) bool {
 		if r.CheckNotHeld(v) != nil {
@@ -35,7 +36,7 @@ func (v *Revision) IsBy(keys []string) bool {
 	return slices.Contains(keys, v.Signer) || slices.Contains(keys, v.Author)
 }
 
-// ToDeclareGood returns the results of ToKeep that need a member's verdict.
+// ToDeclareGood returns the undecided revisions from ToKeep for which fleet release keep must sign a verdict of "good".
 func (r *Release) ToDeclareGood() []*Revision {
 	kept := r.ToKeep()
 	return slices.DeleteFunc(slices.Clone(kept), func(v *Revision) bool {
@@ -44,8 +45,9 @@ func (r *Release) ToDeclareGood() []*Revision {
 	})
 }
 
-// VerdictToAdopt returns the verdict that keeps a revision's state if its present verdict is about to become invalid. That
-// happens when the verdict's signer leaves, and for a job's verdict also when the version gets a new author.
+// VerdictToAdopt returns the verdict that a member must sign so that a revision keeps its state, and whether one is
+// needed. A verdict stops counting when its signer leaves the team. A job's verdict also stops counting when the
+// version gets a new author.
 func (r *Release) VerdictToAdopt(v *Revision, changesAuthor bool, leaving []string) (doc VerdictDoc, needed bool) {
 	doc = VerdictDoc{State: v.State, Aborted: v.IsAborted()}
 	switch {
@@ -58,8 +60,8 @@ func (r *Release) VerdictToAdopt(v *Revision, changesAuthor bool, leaving []stri
 	return doc, !r.isRecordedByMember(v) || slices.Contains(leaving, v.Verdict.Signer)
 }
 
-// DocumentToAdopt returns the document with which its signer becomes the author of a revision. The first author's limits on
-// machines and files stay.
+// DocumentToAdopt returns the document that an administrator signs to become a revision's author. The original author's
+// restrictions on machines and files still apply.
 func (r *Release) DocumentToAdopt(v *Revision) VersionDoc {
 	doc := v.VersionDoc
 	doc.Author = ""
@@ -69,7 +71,8 @@ func (r *Release) DocumentToAdopt(v *Revision) VersionDoc {
 	return doc
 }
 
-// EntriesToAdopt returns the entries and copies of a revision whose signers have left or are leaving.
+// EntriesToAdopt returns the documents with a revision's per-machine files and their copies that must be signed again,
+// because their signers may no longer add files, or are in "leaving".
 func (r *Release) EntriesToAdopt(v *Revision, leaving []string) []Object {
 	return slices.DeleteFunc(slices.Concat(r.ObjectsOf(KindEntries, 0), r.ObjectsOf(KindCopies, 0)), func(o Object) bool {
 		signer := r.Rights.SignerOf(o)
@@ -78,7 +81,8 @@ func (r *Release) EntriesToAdopt(v *Revision, leaving []string) []Object {
 	})
 }
 
-// OnceAcceptedEntries is AcceptsEntries for the time before a key was removed.
+// OnceAcceptedEntries reports whether a signer's files counted as part of a set before its key was removed. See
+// AcceptsEntries.
 func (r *Release) OnceAcceptedEntries(set SetID, signer string) bool {
 	return r.Rights.WasFull(signer) || signer == set.EntriesBy
 }

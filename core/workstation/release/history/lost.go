@@ -15,7 +15,8 @@ import (
 	"fleet.example/fleet/core/text/printable"
 )
 
-// Gap is a revision of a release that somebody knows, and that the depot lacks.
+// Gap is a revision that is missing from the depot, although something shows that it existed. KnownBy names that
+// witness, such as a machine, the plane or a later revision.
 type Gap struct {
 	Number  int64
 	KnownBy string
@@ -23,18 +24,20 @@ type Gap struct {
 	batch   string // a batch with open orders for that number, or ""
 }
 
-// IsAhead reports whether no machine would accept the number.
+// IsAhead reports whether a revision number, which is a timestamp, is so far in the future that machines would refuse
+// it.
 func IsAhead(number int64, now time.Time) bool {
 	return number > now.Add(wire.MaxOrderAhead).UnixMilli()
 }
 
-// Sighting says that somebody knows a version.
+// Sighting is evidence from outside the depot that a version exists. By names the source.
 type Sighting struct {
 	By   string
 	Mark wire.ReleaseMark
 }
 
-// Sightings returns the valid versions that this computer, the machines and the plane know, in this sequence.
+// Sightings lists the versions that this workstation remembers, that machines report, and that the plane knows, in that
+// order. It drops those with an invalid name or a number too far in the future.
 func Sightings(remembered map[string]int64, machines []*Machine, report wire.ReleaseReport, now time.Time) (all []Sighting) {
 	for name, number := range remembered {
 		all = append(all, Sighting{"this workstation", wire.ReleaseMark{Name: name, Number: number}})
@@ -53,7 +56,8 @@ func Sightings(remembered map[string]int64, machines []*Machine, report wire.Rel
 	return slices.DeleteFunc(all, func(s Sighting) bool { return wire.CheckReleaseName(s.Mark.Name) != nil || IsAhead(s.Mark.Number, now) })
 }
 
-// FindGaps returns the revisions that somebody knows and the depot lacks, the latest first.
+// FindGaps returns the revisions that are missing from the depot although a sighting, another revision or an index
+// refers to them. The latest comes first.
 func (r *Release) FindGaps(seen []Sighting, report wire.ReleaseReport) (gaps []Gap) {
 	known := map[int64]bool{}
 	chainedFrom := r.Head() // without rings, fleet removes earlier versions and leaves no index
@@ -113,19 +117,21 @@ func openBatch(report wire.ReleaseReport, mark wire.ReleaseMark) string {
 	return ""
 }
 
-// WasRemoved reports whether an index excuses the absence of a revision.
+// WasRemoved reports whether an index says that the revision was pruned or its loss accepted, so that its absence is
+// not a gap.
 func (r *Release) WasRemoved(number int64) bool {
 	return slices.ContainsFunc(r.Indexes, func(index IndexDoc) bool {
 		return index.From <= number && number <= index.Number && !slices.Contains(index.Kept, number)
 	})
 }
 
-// hasUnknownKey reports whether the depot has a revision with this number whose signer this computer does not accept.
+// hasUnknownKey reports whether the depot has a revision with this number whose signer this workstation does not accept.
 func (r *Release) hasUnknownKey(number int64) bool {
 	return slices.ContainsFunc(r.Ignored, func(o Object) bool { return o.Kind == KindVersion && o.Number == number })
 }
 
-// OpenGaps returns the gaps that can hide what a machine should have, and that no member has confirmed.
+// OpenGaps returns the gaps that still block the release. It omits those below the Floor, which no machine could need,
+// and those that a member accepted when publishing.
 func (r *Release) OpenGaps() []Gap {
 	floor := r.Floor()
 	return slices.DeleteFunc(slices.Clone(r.Gaps), func(g Gap) bool {
@@ -133,8 +139,9 @@ func (r *Release) OpenGaps() []Gap {
 	})
 }
 
-// confirmsLoss reports whether a member has accepted that a revision is lost. A restore loses all revisions after the backup, and
-// the member cannot know those that only a colleague or a sleeping machine has seen.
+// confirmsLoss reports whether publishing v accepted the loss of the revision with this number. A restore loses
+// everything after the backup, including revisions that only a colleague or an offline machine has seen. So if v
+// accepts one loss between its predecessor and itself, it accepts all of them.
 func (v *Revision) confirmsLoss(number int64) bool {
 	isAtEnd := func(lost int64) bool { return v.Previous < lost && lost < v.Number }
 	return slices.Contains(v.Lost, number) || (v.Rings && isAtEnd(number) && slices.ContainsFunc(v.Lost, isAtEnd))
@@ -154,7 +161,8 @@ func (r *Release) CheckComplete() error {
 	return nil
 }
 
-// CheckAfterGaps returns an error if a lost version may have taken the place of this version, which can be nil.
+// CheckAfterGaps returns an error if a revision later than v is missing, because it may have superseded v. If v is nil,
+// any gap at or above the Floor is an error.
 func (r *Release) CheckAfterGaps(v *Revision) error {
 	if len(r.Gaps) == 0 || r.Gaps[0].Number < r.Floor() || (v != nil && v.Number > r.Gaps[0].Number) {
 		return nil
@@ -175,10 +183,10 @@ func (r *Release) nameOf(g Gap) string {
 	return fmt.Sprintf("%s=%s from %s", r.Name, printable.Line(g.version), signed)
 }
 
-// RepublishHint ends a gap in a team that is not upgraded.
+// RepublishHint tells the user how to close a gap in a team that is not upgraded.
 const RepublishHint = "to republish a lost version, a member with full access must repeat its fleet run with --accept-gap, adding --each if its per-machine files have changed or their author has left"
 
-// GapError explains a gap, with the ways to end it.
+// GapError returns the error for a gap, with the commands that resolve it.
 func (r *Release) GapError(g Gap) *fault.Error {
 	signed := time.UnixMilli(g.Number).Format(time.DateTime)
 	steps := []remedy.Step{remedy.Fix(RepublishHint)}
@@ -197,13 +205,14 @@ func (r *Release) GapError(g Gap) *fault.Error {
 		WithSteps(steps...)
 }
 
-// AcceptGapStep returns the command that ends all gaps.
+// AcceptGapStep returns the hint to run fleet release sync --accept-gap, which closes all gaps.
 func (r *Release) AcceptGapStep() remedy.Step {
 	return remedy.Remove("to continue from the versions in the depot", "release", "sync", r.Name, "--accept-gap").
 		Destroying("the team's record of the lost changes, so other machines may get an earlier version")
 }
 
-// AskMember replaces the steps of a gap's error for a limited key, which cannot accept the gap itself.
+// AskMember changes the hint in a gap's error for a limited key. Such a key cannot accept the gap, so the hint names
+// the members who can.
 func (r *Release) AskMember(missing error) error {
 	var members []string
 	for _, key := range r.Rights.Keys {
@@ -214,8 +223,9 @@ func (r *Release) AskMember(missing error) error {
 	return fault.Of(missing).WithSteps(r.AcceptGapStep().By("a member with full access (" + phrase.Names(members) + ")"))
 }
 
-// NumberToRemember returns the latest known number. A member's computer keeps the number of a lost revision until the loss
-// is accepted, because it may be the only witness. A job cannot accept a loss, so it does not keep that number.
+// NumberToRemember returns the revision number that this workstation should store as the latest it has seen, given the
+// one stored before. If that revision is now missing, a member keeps its number until the loss is accepted, because
+// nobody else may know of it. A job cannot accept a loss, so it does not insist on the number.
 func (r *Release) NumberToRemember(before int64) int64 {
 	isLost := slices.ContainsFunc(r.OpenGaps(), func(g Gap) bool { return g.Number == before })
 	isJob := slices.ContainsFunc(r.Revisions, func(v *Revision) bool { return errors.Is(v.Unreadable, ErrNoTeamKey) })

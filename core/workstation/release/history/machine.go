@@ -10,13 +10,13 @@ import (
 	"fleet.example/fleet/core/text/naming"
 )
 
-// Machine is a machine of the team, with what the plane says about it.
+// Machine combines a machine's signed entry in the team directory with the plane's report about it.
 type Machine struct {
-	// ID, Name and Labels are those that the team has signed.
+	// ID, Name and Labels come from the team directory, not from the plane.
 	ID, Name string
 	Labels   map[string]string
 	Report   wire.ReleaseMachine
-	Address  string // for orders; empty if this computer has none
+	Address  string // the machine's audience and encryption key; empty if this workstation does not know them
 }
 
 // DisplayName returns the machine's name, or else its ID.
@@ -41,19 +41,21 @@ func NamesOf(machines []*Machine) (names []string) {
 	return names
 }
 
-// HasLabel takes KEY=VALUE.
+// HasLabel reports whether the machine has a label, given as KEY=VALUE.
 func (m *Machine) HasLabel(label string) bool {
 	key, value, isLabel := strings.Cut(label, "=")
 	own, has := m.Labels[key]
 	return isLabel && has && own == value
 }
 
-// HasMachineFor reports whether the name of an entry is the name or a label of a machine.
+// HasMachineFor reports whether a per-machine file's name matches any machine, either as its name or as a KEY=VALUE
+// label.
 func (r *Release) HasMachineFor(name string) bool {
 	return slices.ContainsFunc(r.Machines, func(m *Machine) bool { return m.Name == name || m.HasLabel(name) })
 }
 
-// IsRetired reports whether a machine belongs to no release. An expired admission will bring no machine.
+// IsRetired reports whether releases should ignore a machine, because it was replaced, or its admission expired before
+// it joined.
 func (m *Machine) IsRetired() bool {
 	_, replaced := m.Labels[naming.ReplacedLabel]
 	return replaced || m.NeverJoins()
@@ -64,7 +66,8 @@ func IsOrderOf(o wire.OrderRecord, release string) bool {
 	return o.Release != nil && o.Release.Name == release
 }
 
-// hasOwnName reports whether the machine has chosen its name, and no person has confirmed it.
+// hasOwnName reports whether the machine chose its own name, and no user has confirmed it yet. Such a name cannot be
+// trusted.
 func (m *Machine) hasOwnName() bool { return m.Labels[naming.UnconfirmedLabel] == naming.OwnName }
 
 // NeverJoins reports whether the machine's admission has expired unused.
@@ -83,25 +86,26 @@ func (m *Machine) OrderFor(v *Revision) *wire.OrderRecord {
 	return releasestate.OrderFor(m.Report.Orders, v.Mark())
 }
 
-// RepeatOf returns the machine's latest order to repeat its installed version. It returns nil if there is no such order, or
-// if that order has succeeded.
+// RepeatOf returns the latest order that installs the machine's current version again, as --again does. It returns nil
+// if there is no such order, or if it succeeded.
 func (m *Machine) RepeatOf(release string) *wire.OrderRecord {
 	return releasestate.OrderFor(m.Report.Repeats, m.Installed(release).ReleaseMark)
 }
 
-// WaitingFor returns the machine's orders of a release that it has not claimed.
+// WaitingFor returns the machine's orders for a release that are still queued at the plane.
 func (m *Machine) WaitingFor(release string) []wire.OrderRecord {
 	return slices.DeleteFunc(slices.Concat(m.Report.Orders, m.Report.Repeats), func(o wire.OrderRecord) bool {
 		return o.Release == nil || o.Release.Name != release || o.State != wire.OrderWaiting
 	})
 }
 
-// LacksVersion reports whether the machine has neither this version, nor a later one, nor an open order for it.
+// LacksVersion reports whether the machine needs an order for v: it has neither v nor a later version, and no order for
+// v is waiting or running.
 func (m *Machine) LacksVersion(v *Revision) bool {
 	return m.Installed(v.Release).Number < v.Mark().Number && !releasestate.IsOpen(m.OrderFor(v))
 }
 
-// MachineNamed returns nil if the team has no such machine.
+// MachineNamed returns the team's machine with this name, or nil.
 func (r *Release) MachineNamed(name string) *Machine {
 	if i := slices.IndexFunc(r.Machines, func(m *Machine) bool { return m.Name == name }); i >= 0 {
 		return r.Machines[i]
@@ -109,7 +113,8 @@ func (r *Release) MachineNamed(name string) *Machine {
 	return nil
 }
 
-// WithOutdated returns a copy of the machine, in which fleet has cancelled the orders for which outdated() returns true.
+// WithOutdated returns a copy of the machine as it would look after fleet cancelled the orders for which outdated() is
+// true. The planner uses it to decide which orders must replace them.
 func (m *Machine) WithOutdated(outdated func(wire.OrderRecord) bool) *Machine {
 	cancel := func(orders []wire.OrderRecord) []wire.OrderRecord {
 		orders = slices.Clone(orders)

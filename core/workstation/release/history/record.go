@@ -5,8 +5,8 @@ import (
 	"time"
 )
 
-// RecordedGoodBy returns the versions in use that these keys have recorded as good. It skips keys that are already removed,
-// because their removal may have had --distrust.
+// RecordedGoodBy returns the versions in use whose "good" verdict was signed by one of these keys. It skips keys that
+// are no longer full members, because they may have been removed with --distrust.
 func (r *Release) RecordedGoodBy(keys []string) (list []*Revision) {
 	for _, v := range r.InUse() {
 		if IsGood(v) && r.isRecordedByMember(v) && slices.Contains(keys, v.Verdict.Signer) {
@@ -20,7 +20,8 @@ func (r *Release) isRecordedByMember(v *Revision) bool {
 	return v.Verdict.says(v.State) && r.TrustOf(v.Verdict.Signer) == Full
 }
 
-// LacksVerdict reports whether signed results show a state that no present member has recorded.
+// LacksVerdict reports whether signed results show that v is good or failed, but no current member has stored a verdict
+// that says so.
 func (r *Release) LacksVerdict(v *Revision) bool {
 	switch {
 	case v.State != Good && v.State != Failed: // results prove no other state
@@ -31,7 +32,8 @@ func (r *Release) LacksVerdict(v *Revision) bool {
 	return !r.isRecordedByMember(v)
 }
 
-// NeedsVerdict reports whether the key "own" should record the state of a version.
+// NeedsVerdict reports whether the key with the fingerprint "own" should store a verdict for v, because one is missing
+// and this key's verdict would count.
 func (r *Release) NeedsVerdict(v *Revision, own string) bool {
 	switch {
 	case !r.LacksVerdict(v):
@@ -47,8 +49,9 @@ func (v *Revision) isRecordedByJob() bool {
 	return v.Claim.says(v.State) && len(v.Claim.Doc.Results) > 0
 }
 
-// WorthRecording returns the revisions whose state should have a verdict. It skips a job's old good builds, and its
-// failed builds whose documents are due to go, because each verdict can cost a member a touch of a security key.
+// WorthRecording returns the revisions that should have a member's verdict. Each verdict can cost the member a touch of
+// a security key, so it skips revisions that a job has already recorded and that are no longer in use, if they are good
+// or old enough to be pruned.
 func (r *Release) WorthRecording() []*Revision {
 	if !r.HasRings {
 		return r.Needed(FewestGood)

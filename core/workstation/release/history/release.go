@@ -14,7 +14,7 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// Release is all that was read about one name. It is plain data, and its methods read and write nothing.
+// Release is everything that a command has read about one release. It is plain data: its methods do no I/O.
 type Release struct {
 	Name          string
 	Revisions     []*Revision // the latest first
@@ -29,13 +29,13 @@ type Release struct {
 	LeftFailing   []int64  // see wire.ReleaseReport
 	Rights        Rights
 	Machines      []*Machine // all of the team, sorted by name
-	// Absent has, by ID, the team's machines that are deleted or that the plane does not list. The value is the name under which
-	// another machine takes the place.
+	// Absent maps the ID of each machine that was deleted, or that the plane does not list, to the name that now stands
+	// for it: its replacement's name, or else its own last name. See renames.go.
 	Absent map[string]string
 }
 
-// Revision is one element of a release's chain: a version, a promotion, new entries or the removal. A promotion has its own
-// number and batch, but the work and the Mark of the version that it promotes.
+// Revision is one signed change to a release: a version, a promotion, new per-machine files, or the release's removal.
+// A promotion has its own number and batch, but shares the work and the Mark of the version that it promotes.
 type Revision struct {
 	VersionDoc
 	Judgement
@@ -43,14 +43,15 @@ type Revision struct {
 	Verdict *SignedVerdict      // the latest verdict of a full member, or nil
 	Claim   *SignedVerdict      // the latest verdict of the job that published the version, or nil
 	Base    *Revision           // the version that a promotion promotes, or nil
-	Selects func(*Machine) bool // true for all machines within its reach if the body cannot be opened
+	Selects func(*Machine) bool // if the body is unreadable, true for every machine that the author has access to
 
-	Content    *Body // nil if it cannot be opened
-	Unreadable error // why body is nil
+	Content    *Body // the decrypted body; nil if it is unreadable
+	Unreadable error // why Content is nil
 	Held       error // why its author could not sign its orders today; CheckNotHeld has the other causes
 }
 
-// Mark returns the name and the number that machines get.
+// Mark returns the release, version and number that identify this revision to machines. For a promotion, the number is
+// that of the promoted version.
 func (v *Revision) Mark() wire.ReleaseMark {
 	return wire.ReleaseMark{Name: v.Release, Version: v.Version, Number: cmp.Or(v.Promotes, v.Number)}
 }
@@ -101,7 +102,7 @@ func Find(versions []*Revision, wanted func(*Revision) bool) *Revision {
 	return nil
 }
 
-// Mark returns the latest version of a release whose versions the depot has.
+// Mark returns the Mark of the latest version. Latest must not be nil.
 func (r *Release) Mark() wire.ReleaseMark { return r.Latest().Mark() }
 
 // Exists reports whether the release has a version, and is not removed.
@@ -137,8 +138,8 @@ func (r *Release) ObjectsOf(kind string, number int64) (list []Object) {
 // TrustOf returns what a key may do with the release today.
 func (r *Release) TrustOf(fingerprint string) Trust { return r.Rights.trustOf(fingerprint, r.Name) }
 
-// AddRevision adds a document if its signer had the right to write it. If two documents have the same number, the more
-// trusted author wins, as after fleet release keep.
+// AddRevision adds a revision, unless its signer never had the right to write it. fleet release keep signs a revision
+// again under the same number, so if two documents share a number, the one with the more trusted author wins.
 func (r *Release) AddRevision(s SignedDoc[VersionDoc]) {
 	v := &Revision{VersionDoc: s.Doc, Signer: s.Signer}
 	if mark := v.Mark(); mark.Check() != nil || !r.Rights.admits(s.Signer, r.Name, KindVersion) {
@@ -161,8 +162,9 @@ func (r *Release) AddRevision(s SignedDoc[VersionDoc]) {
 	}
 }
 
-// DropFalseRemovals ignores a removal that a narrowed key may have written after it lost that right. A real removal deletes
-// all earlier revisions, so it is always the oldest revision.
+// DropFalseRemovals drops removals that may be forged. A key that was once full and is now limited can still write a
+// removal and backdate it. A real removal deletes all earlier revisions, so from such a key only the oldest revision is
+// believed to be one.
 func (r *Release) DropFalseRemovals() {
 	if len(r.Revisions) == 0 {
 		return
@@ -171,7 +173,8 @@ func (r *Release) DropFalseRemovals() {
 	r.Revisions = slices.DeleteFunc(r.Revisions, func(v *Revision) bool { return v.Removes() && v != oldest && r.Rights.WasNarrowed(v.Signer) })
 }
 
-// AddVerdict keeps the latest verdict of a member, and the latest verdict of the version's own job.
+// AddVerdict attaches a verdict to its revision. Each revision keeps only the latest verdict from a member, and the
+// latest from the job that published it.
 func (r *Release) AddVerdict(s SignedDoc[VerdictDoc]) {
 	v := r.Revision(s.Doc.Number)
 	if v == nil || !slices.Contains([]string{Good, Failed, Cancelled}, s.Doc.State) {
@@ -189,24 +192,27 @@ func (r *Release) AddVerdict(s SignedDoc[VerdictDoc]) {
 	}
 }
 
-// NextNumber returns the number for a new version. It is the present time, unless a clock was ahead.
+// NextNumber returns the number for a new revision: the current time in milliseconds, or more if an existing number is
+// higher because someone's clock was ahead.
 func (r *Release) NextNumber(now time.Time) int64 {
 	number := max(now.UnixMilli(), r.Head()+1)
 	if len(r.Gaps) > 0 {
 		number = max(number, r.Gaps[0].Number+1)
 	}
-	for _, index := range r.Indexes { // an index would excuse the loss of a revision with a lower number
+	for _, index := range r.Indexes { // an index covers all lower numbers, so the loss of such a revision would go unnoticed
 		number = max(number, index.Number+1)
 	}
 	return number
 }
 
-// Restores reports whether v has returned some machines to the version that the other machines never left.
+// Restores reports whether v is a good rollback that aborted a rollout and reinstalled the same version as "other".
+// Machines on v and on "other" then run the same version under different numbers.
 func (v *Revision) Restores(other *Revision) bool {
 	return v.Aborts != 0 && IsGood(v) && v.Version == other.Version
 }
 
-// CheckExists returns an error unless the release exists, or the depot has lost it.
+// CheckExists returns an error if the team has no such release. A release with a gap passes, because its versions may
+// only be lost.
 func (r *Release) CheckExists() error {
 	if r.Exists() || !r.IsComplete() {
 		return nil
@@ -214,10 +220,11 @@ func (r *Release) CheckExists() error {
 	return fault.New(fault.NotFound, wire.CodeNotFound, "the team has no release %s", r.Name).WithSteps(remedy.Look("to list the releases", "release", "ls"))
 }
 
-// OrderLife is how long the orders of a release wait without --expires. A bucket shortens that for orders with files.
+// OrderLife is how long a release's orders wait for their machines, unless --expires is given. If the depot is an S3
+// bucket, orders with files expire sooner.
 const OrderLife = wire.MaxOrderLife
 
-// ErrNoVersion returns the error for an unknown name of a version.
+// ErrNoVersion returns the error for a version name that the release does not have.
 func (r *Release) ErrNoVersion(version string) error {
 	return fault.New(fault.NotFound, wire.CodeNotFound, "%s has no version %q", r.Name, version).WithSteps(remedy.Look("", "release", "ls", r.Name))
 }
@@ -227,7 +234,8 @@ func (r *Release) LastNamed(name string) *Revision {
 	return Find(r.Versions(), func(v *Revision) bool { return v.Version == name && v.Promotes == 0 })
 }
 
-// AddObjects keeps the objects of this release. It sets aside those whose signers never had the right to write them.
+// AddObjects picks this release's objects from a listing of the depot. Those whose signers never had the right to write
+// them go to Ignored.
 func (r *Release) AddObjects(all []Object) {
 	for _, o := range all {
 		switch {
@@ -252,7 +260,7 @@ func (r *Release) RevisionOf(o wire.OrderRecord) *Revision {
 	})
 }
 
-// ErrNoTeamKey means that this computer cannot open what is sealed for the team.
+// ErrNoTeamKey means that this workstation or job does not have the team key, so it cannot decrypt the release.
 var ErrNoTeamKey = errors.New("cannot read the release without the team's key")
 
 // HasCheck reports whether the version is readable and has --verify.

@@ -7,13 +7,14 @@ import (
 	"fleet.example/fleet/core/text/naming"
 )
 
-// A revision records the IDs of the machines that it names. Reading it translates those names to the current ones, so no
-// other code needs to know about renames.
+// A version that selects machines by name must survive a rename. Each revision therefore records the IDs of the
+// machines that it names, and SetBody translates them to their current names, so no other code needs to know about
+// renames.
 //
-// The invariant: a recorded name stands for one place, whatever happens to the names. The place belongs to the recorded machine,
-// then to its replacement, and after a deletion to the next machine with the deleted machine's last name.
+// The invariant: a recorded name keeps meaning the same device, whoever takes that name later. It means the recorded
+// machine, then that machine's replacement, and after a deletion the next machine to get the deleted one's last name.
 
-// idsNamedBy returns Body.MachineIDs for a selection.
+// idsNamedBy maps each machine name in a selection to its ID, for Body.MachineIDs.
 func (r *Release) idsNamedBy(s Selection) map[string]string {
 	named := map[string]bool{}
 	for _, part := range s.Parts() {
@@ -24,7 +25,7 @@ func (r *Release) idsNamedBy(s Selection) map[string]string {
 	ids := map[string]string{}
 	for id, name := range r.Absent {
 		if named[name] {
-			ids[name] = max(ids[name], id) // all of them lead to the same place
+			ids[name] = max(ids[name], id) // any of the IDs will do, because they all translate to this name
 		}
 	}
 	for _, m := range r.Machines {
@@ -35,7 +36,8 @@ func (r *Release) idsNamedBy(s Selection) map[string]string {
 	return ids
 }
 
-// followRenames returns the selection with the current names of the places in ids.
+// followRenames returns the selection with each name in "ids" replaced by the current name of that machine, or of its
+// replacement.
 func (r *Release) followRenames(s Selection, ids map[string]string) Selection {
 	if len(ids) == 0 {
 		return s
@@ -59,7 +61,8 @@ func (r *Release) followRenames(s Selection, ids map[string]string) Selection {
 	return parts[0]
 }
 
-// selectedAs returns the word that selects the machine, or the machine that replaced it.
+// selectedAs returns the name that a selection must contain to select this machine or, if it was replaced, its
+// replacement. It returns the ID if the machine's name is unconfirmed.
 func (m *Machine) selectedAs() string {
 	if successor, replaced := m.Labels[naming.ReplacedLabel]; replaced {
 		return successor

@@ -11,7 +11,8 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// IsCrowded reports whether the depot, or the share of a job that has files in this release, has no room for spare versions.
+// IsCrowded reports whether space is too short to keep spare versions, either in the whole depot or in the quota of a
+// job that publishes this release.
 func (r *Release) IsCrowded(usage *depot.Usage) bool {
 	if usage == nil {
 		return false
@@ -21,7 +22,8 @@ func (r *Release) IsCrowded(usage *depot.Usage) bool {
 	})
 }
 
-// onMachines returns the revisions that machines have, and those that their hotfixes have replaced.
+// onMachines returns the revisions that machines have installed or are frozen at. For each hotfix among them, it adds
+// the revisions that the hotfix replaced.
 func (r *Release) onMachines() (list []*Revision) {
 	marks := map[int64]bool{}
 	frozen := map[*Revision]bool{} // a frozen machine may belong to its version only by a promotion
@@ -38,8 +40,8 @@ func (r *Release) onMachines() (list []*Revision) {
 	return list
 }
 
-// WithInstalled adds the result of onMachines, because the next patch starts from one of those versions, or a rollback
-// returns to it.
+// WithInstalled returns "needed" plus the revisions from onMachines. Their files must stay too, because the next patch
+// is made from them, or a rollback returns to them.
 func (r *Release) WithInstalled(needed []*Revision) []*Revision {
 	if !r.HasRings || !r.Exists() {
 		return needed
@@ -52,16 +54,20 @@ func (r *Release) WithInstalled(needed []*Revision) []*Revision {
 }
 
 const (
-	// UnfinishedFor is how long files and entries may wait for the document of their version.
+	// UnfinishedFor is how long uploaded files may stay in the depot without a version document. A publisher uploads
+	// the files first, so until then they may belong to a publication in progress.
 	UnfinishedFor = 24 * time.Hour
-	// MostGood is how many good versions keep their files while the depot has room, and FewestGood how many do otherwise.
+	// MostGood is how many good versions keep their files while the depot has room. FewestGood applies when it is
+	// nearly full.
 	MostGood, FewestGood = 20, 2
-	// KeptRevisions is how many of the latest revisions keep their documents. Older ones go once there are RevisionsPerIndex of them.
+	// Pruning always keeps the documents of the latest KeptRevisions revisions. Removing older ones takes a signed
+	// index, so it waits until RevisionsPerIndex of them can go at once.
 	KeptRevisions, RevisionsPerIndex = 40, 10
 )
 
-// Needed returns the revisions that keep their files and entries: the versions that machines should have, are trying or may
-// be downloading, the rollback target of each ring and each machine, and the latest "good" good versions.
+// Needed returns the revisions whose files and per-machine files must stay in the depot: the versions that machines
+// should have, are trying or may be downloading, and the rollback target of each ring and each machine. It also keeps
+// the latest good versions, up to the number in "good".
 func (r *Release) Needed(good int) []*Revision {
 	versions, all := r.Versions(), r.Candidates()
 	kept := map[*Revision]bool{r.Latest(): true}
@@ -86,7 +92,7 @@ func (r *Release) Needed(good int) []*Revision {
 	}
 	names, rings := map[string]bool{}, map[string]bool{}
 	for _, v := range versions {
-		// A computer that knows more machines may be able to prove it.
+		// This workstation may lack the keys to verify the results. A colleague who has them may find the version good.
 		mayBeGood := v.State == Undecided || (v.State == Unproven && v.Batch != nil && v.Batch.Counts.Succeeded >= v.ProofsNeeded())
 		mayBeTried := v.Content == nil && !rings[string(v.Scope)]
 		isNewGoodName := IsGood(v) && !names[v.Version]
@@ -109,7 +115,8 @@ func (v *Revision) canReturnTo(earlier *Revision) bool {
 	return IsGood(earlier) && earlier.Mark().Number < v.Mark().Number && earlier.Version != v.Version
 }
 
-// NeededSets returns the numbers of the sets from which machines can get entries for these versions: see SetsFor.
+// NeededSets returns the numbers of the sets of per-machine files that must stay, because machines may get a file from
+// them when installing one of these versions. See SetsFor.
 func (r *Release) NeededSets(withFiles []*Revision) map[int64]bool {
 	sets := map[int64]bool{}
 	oldest := r.Head() + 1
@@ -128,7 +135,7 @@ func (r *Release) NeededSets(withFiles []*Revision) map[int64]bool {
 		}
 	}
 	for _, v := range r.onMachines() {
-		if v.Entries != 0 { // a dead machine must not also keep all later sets
+		if v.Entries != 0 { // keep only this set, so that one dead machine does not keep every later set too
 			sets[v.Entries] = true
 		}
 	}
@@ -150,7 +157,8 @@ func (r *Release) NeededSets(withFiles []*Revision) map[int64]bool {
 	return sets
 }
 
-// NeededRevisions returns the revisions whose documents stay in a team with rings.
+// NeededRevisions returns the revisions whose documents pruning must keep in an upgraded team, given those that keep
+// their files.
 func (r *Release) NeededRevisions(withFiles []*Revision) (revisions []*Revision) {
 	sets := r.NeededSets(withFiles)
 	withFiles = r.WithInstalled(withFiles)
@@ -168,8 +176,9 @@ func (r *Release) NeededRevisions(withFiles []*Revision) (revisions []*Revision)
 	return revisions
 }
 
-// Unneeded returns the objects that can go, with the documents of revisions first. The versions in "withFiles" keep their files
-// and entries, and those in "revisions" keep their documents. A version that a machine has also keeps its files.
+// Unneeded returns the objects that pruning can delete. Version documents come first, so that an interruption never
+// leaves a version without its files. The versions in "withFiles" keep their files and per-machine files, and those in
+// "revisions" keep their documents. A version that a machine has installed also keeps its files.
 func (r *Release) Unneeded(withFiles, revisions []*Revision) []Object {
 	sets := r.NeededSets(withFiles)
 	keepsDocument := usedBy(revisions)
@@ -213,7 +222,8 @@ func usedBy(versions []*Revision) func(Object) bool {
 	}
 }
 
-// CheckFiles returns an error unless the depot still has the files and entries of a version whose body is open.
+// CheckFiles returns an error unless the depot still has a version's files and per-machine files. v.Content must not be
+// nil.
 func (r *Release) CheckFiles(v *Revision) error {
 	lacksFiles := v.Files != 0 && len(slices.DeleteFunc(r.ObjectsOf(KindFiles, v.Files), Object.isPatch)) < len(v.Content.Files.MACs)
 	begun := r.Revision(v.Entries)
@@ -246,11 +256,12 @@ func (r *Release) IsWrittenBy(o Object, fingerprint string) bool {
 // Pruning says which revisions stay in the depot.
 type Pruning struct {
 	WithFiles, Documents []*Revision
-	NeedsIndex           bool // documents go that only an index excuses
+	NeedsIndex           bool // documents will be removed, so an index must record that first
 }
 
-// PlanPruning keeps the files of this many good versions. In a team with rings, a job removes no revision, because that needs
-// an index. "allowed" is false if earlier versions may be needed again.
+// PlanPruning decides what stays in the depot, keeping the files of up to "good" good versions. In an upgraded team,
+// only a member removes documents, because that takes an index, which a job cannot sign. "allowed" is false if nothing
+// may be pruned, because the release has a gap, or the revision that ended the earlier versions is in doubt.
 func (r *Release) PlanPruning(good int, byMember bool) (p Pruning, allowed bool) {
 	floor := r.Revision(r.Floor())
 	isDoubtful := floor != nil && (!IsGood(floor) || (floor.Only && r.Rights.WasNarrowed(floor.Signer)))
@@ -277,7 +288,8 @@ func (r *Release) GoodToKeep(usage *depot.Usage) int {
 	return FewestGood
 }
 
-// HasOldDocuments reports whether pruning is worth an index.
+// HasOldDocuments reports whether the release has so many revisions that it may be worth signing an index to prune
+// them.
 func (r *Release) HasOldDocuments() bool {
 	return r.HasRings && r.IsComplete() && len(r.Revisions) >= KeptRevisions+RevisionsPerIndex
 }

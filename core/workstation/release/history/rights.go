@@ -10,7 +10,7 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// Trust says how far a key's signature counts for one release.
+// Trust is what a key may do with one release today. Higher values are more trusted.
 type Trust int
 
 const (
@@ -19,7 +19,7 @@ const (
 	Full
 )
 
-// Rights has the keys of a team at one time.
+// Rights records what each of the team's keys may do now, and what it was allowed to do in the past.
 type Rights struct {
 	Keys   []teamlist.Key // the present keys
 	former []teamlist.Former
@@ -28,7 +28,8 @@ type Rights struct {
 	Now    time.Time
 }
 
-// NewRights takes the present keys, the removed keys, and the keys of all lists that the team has had.
+// NewRights returns the rights at the time "now". "keys" are the current keys, "removed" are those of former members,
+// and "listed" are the keys from every member list that the team has had.
 func NewRights(keys []teamlist.Key, removed []teamlist.Former, listed []teamlist.Key, now time.Time) Rights {
 	t := Rights{keys, removed, map[string][]wire.Signer{}, map[string]string{}, now}
 	byPerson := map[string][]wire.Signer{}
@@ -47,7 +48,8 @@ func NewRights(keys []teamlist.Key, removed []teamlist.Former, listed []teamlist
 	return t
 }
 
-// ListedKeys returns each line of the team's lists once.
+// ListedKeys returns the keys from all the team's member lists, past and present. A member whose keys and limits did
+// not change between lists appears only once.
 func ListedKeys(accepted *teamlist.InForce) []teamlist.Key {
 	var all teamlist.Roster
 	seen := map[string]bool{}
@@ -72,11 +74,11 @@ func mayWrite(key wire.Signer, release, kind string) bool {
 	switch kind {
 	case KindVersion, KindVerdict:
 		return key.MayPublish(release)
-	case KindEntries, KindCopies: // an entry is a file that reaches a machine
+	case KindEntries, KindCopies: // these put files on machines, which a limited key needs permission for
 		mayBringFiles := !key.Confined() || key.Limits.Files
 		return key.MayPublish(release) && mayBringFiles
 	}
-	return IsFull(key) // an index excuses missing versions
+	return IsFull(key) // an index can hide the loss of versions, so only a full member may write one
 }
 
 // IsFull reports whether a key has no limits.
@@ -95,8 +97,8 @@ func (t Rights) WasFull(fingerprint string) bool {
 	return slices.ContainsFunc(t.past[fingerprint], IsFull)
 }
 
-// WasNarrowed reports whether a key that is no longer full has been both full and limited. A limited key can still write to
-// the depot, and can give a document any date, so its documents may not come from its time as a full key.
+// WasNarrowed reports whether a key has been both full and limited, and is not full now. Its documents cannot be
+// trusted as a member's: a limited key can still write to the depot, and could backdate a document to when it was full.
 func (t Rights) WasNarrowed(fingerprint string) bool {
 	if key, listed := teamlist.FindKey(t.Keys, fingerprint); listed && IsFull(key.Signer) {
 		return false
@@ -105,13 +107,14 @@ func (t Rights) WasNarrowed(fingerprint string) bool {
 	return wasLimited && t.WasFull(fingerprint)
 }
 
-// Reaches reports whether a key is or was valid on the machine with this address. The address "" asks about all machines.
+// Reaches reports whether a key is, or ever was, allowed on a machine, given as in Machine.Address. If "address" is
+// empty, it reports whether the key was allowed on all machines.
 func (t Rights) Reaches(fingerprint, address string) bool {
 	return slices.ContainsFunc(t.past[fingerprint], func(key wire.Signer) bool { return key.CountsOn(address) })
 }
 
-// withEarlierScripts returns a key that may also run the earlier texts of its scripts, so that updating a script does not
-// hold the published versions.
+// withEarlierScripts returns the key with permission to also run the earlier contents of its allowed scripts.
+// Otherwise, allowing a new deploy.sh would put every version that was published with the old one on hold.
 func (t Rights) withEarlierScripts(key wire.Signer) wire.Signer {
 	if !key.Confined() {
 		return key
@@ -136,7 +139,7 @@ func (t Rights) withEarlierScripts(key wire.Signer) wire.Signer {
 	return key
 }
 
-// TrustOf returns what a key may do with a release today.
+// trustOf returns what a key may do with a release today.
 func (t Rights) trustOf(fingerprint, release string) Trust {
 	key, counts := teamlist.FindKey(t.Keys, fingerprint)
 	switch {
@@ -148,13 +151,14 @@ func (t Rights) trustOf(fingerprint, release string) Trust {
 	return Full
 }
 
-// MayAddEntries reports whether a key may write entries and copies today.
+// MayAddEntries reports whether a key may currently store per-machine files, or copies of them, for a release.
 func (t Rights) MayAddEntries(fingerprint, release string) bool {
 	key, _ := teamlist.FindKey(t.Keys, fingerprint)
 	return t.trustOf(fingerprint, release) != Former && mayWrite(key.Signer, release, KindEntries)
 }
 
-// SignerOf returns the fingerprint for the tag in a document's name, or "" for a stranger.
+// SignerOf returns the fingerprint of the key that an object's name claims as its signer, or "" if the team never had
+// that key.
 func (t Rights) SignerOf(o Object) string { return t.byTag[o.Signer] }
 
 // PersonOf returns the name of a key's holder.

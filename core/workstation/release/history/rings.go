@@ -10,10 +10,11 @@ import (
 	"fleet.example/fleet/core/fault/tooold"
 )
 
-// A machine should have the latest good version that selects it. This file has that rule.
+// This file implements the main rule of releases: each machine should run the latest good version that selects it.
 
-// Versions returns the versions and promotions since the last removal, the highest Mark first. Of those with the same
-// Mark, the good ones come first, so that a failed promotion takes nothing from the pilots.
+// Versions returns the versions and promotions since the release was last removed, the latest Mark first. A version and
+// its promotions share a Mark. Among those, the good ones come first, so that pilots keep their version if its
+// promotion fails.
 func (r *Release) Versions() (list []*Revision) {
 	for _, v := range r.Revisions {
 		if v.Removes() {
@@ -30,7 +31,8 @@ func (r *Release) Versions() (list []*Revision) {
 	return list
 }
 
-// endsEarlier reports whether a revision takes all earlier versions out of use, also for machines that it does not select.
+// endsEarlier reports whether a revision retires all earlier versions, even for machines that it does not select. A
+// removal does that, and so does a good version with --only.
 func (r *Release) endsEarlier(v *Revision) bool {
 	wasGood := IsGood(v) || (v.State == Undecided && v.Proved)
 	switch {
@@ -43,15 +45,18 @@ func (r *Release) endsEarlier(v *Revision) bool {
 	case !r.reachesAll(v): // a key with --on must not affect other machines
 		return false
 	}
-	// Without rings, a release has one version at a time. A job must not end the rings by returning to that format.
+	// Without rings, a release has only one version at a time. But if earlier revisions use rings, a job must not be
+	// able to retire them all by publishing in the old format.
 	followsRings := slices.ContainsFunc(r.Revisions, func(other *Revision) bool { return other.Rings && other.Number < v.Number })
 	return !followsRings
 }
 
-// reachesAll reports whether the first author of a version is free of --on.
+// reachesAll reports whether the version's original author has access to all machines, instead of being limited by
+// --on.
 func (r *Release) reachesAll(v *Revision) bool { return r.Rights.Reaches(v.Origin(), "") }
 
-// Floor returns the number before which all versions have ended, or 0.
+// Floor returns the number of the latest revision that retired all earlier versions, such as a good version with
+// --only. No machine should get a version below it. It is 0 if there is no such revision.
 func (r *Release) Floor() int64 {
 	if v := Find(r.Revisions, r.endsEarlier); v != nil {
 		return v.Number
@@ -59,22 +64,23 @@ func (r *Release) Floor() int64 {
 	return 0
 }
 
-// Candidates is the part of a history that has not ended.
+// Candidates lists the versions that machines can still be assigned, the latest first.
 type Candidates []*Revision
 
-// Candidates returns the part of Versions that has not ended.
+// Candidates returns Versions without those below the Floor.
 func (r *Release) Candidates() Candidates {
 	floor := r.Floor()
 	return slices.DeleteFunc(r.Versions(), func(v *Revision) bool { return v.Mark().Number < floor })
 }
 
-// Assignment has the versions that concern one machine. Each can be nil.
+// Assignment holds the versions that apply to one machine. Either can be nil.
 type Assignment struct {
 	Latest *Revision // the latest one that selects the machine, in any state
 	Target *Revision // the latest one that is good or undecided
 }
 
-// HidesEarlier reports whether the machines that a version selects must not get an earlier version.
+// HidesEarlier reports whether v keeps its machines from getting an earlier version. An undecided version does too,
+// because it may be good, and skipping it would downgrade them.
 func (v *Revision) HidesEarlier() bool { return v.State == Good || v.State == Undecided }
 
 // Assign chooses a machine's version. It skips unproven, failed and cancelled versions, and stops at the first good or
@@ -93,7 +99,8 @@ func (c Candidates) Assign(m *Machine) (a Assignment) {
 	return a
 }
 
-// InForce returns the good and undecided versions that a present or future machine should have.
+// InForce returns the good and undecided versions that are the target of some machine, or would be for a machine that
+// joins later.
 func (r *Release) InForce() (list []*Revision) {
 	all := r.Candidates()
 	targets := map[*Revision]bool{}
@@ -125,7 +132,8 @@ type coverage struct {
 	selections []Selection     // only of readable versions whose authors reach all machines
 }
 
-// servesFutureMachines reports whether a new machine could get a version in spite of the later good versions.
+// servesFutureMachines reports whether a machine that joins later could get v, because the later good versions do not
+// select everything that v selects.
 func (r *Release) servesFutureMachines(v *Revision, later coverage) bool {
 	damaged := v.Unreadable != nil && !errors.Is(v.Unreadable, ErrNoTeamKey)
 	replacedInRing := v.Rings && later.rings[r.ringKey(v)]
@@ -144,7 +152,8 @@ func (r *Release) servesFutureMachines(v *Revision, later coverage) bool {
 	return true
 }
 
-// ringKey is the same for versions that have the same selection, and whose authors reach the same machines.
+// ringKey identifies a version's ring. Two versions have the same key if their selections are equal, and their authors
+// either both have access to all machines or are the same key.
 func (r *Release) ringKey(v *Revision) string {
 	if r.reachesAll(v) {
 		return string(v.Scope)
@@ -152,10 +161,11 @@ func (r *Release) ringKey(v *Revision) string {
 	return string(v.Scope) + v.Origin()
 }
 
-// Selection returns the machines that a version is for. Its body must be open.
+// Selection returns the selection that a version was published for. v.Content must not be nil.
 func (v *Revision) Selection() Selection { return v.Content.Machines }
 
-// RequireRings returns an error unless the team and the plane are ready for a command.
+// RequireRings returns an error unless the team is upgraded and the plane supports rings. "what" names the command or
+// flag that needs them.
 func (r *Release) RequireRings(what string) error {
 	switch {
 	case !r.HasRings:
@@ -179,7 +189,8 @@ func (r *Release) Lacking(v *Revision, machines []*Machine) []*Machine {
 	})
 }
 
-// RingSelections returns the selections of the versions that machines should have, or of the latest one if none is good.
+// RingSelections returns the distinct selections of the versions in force, or that of the latest version if none is in
+// force.
 func (r *Release) RingSelections() []Selection {
 	versions := r.InForce()
 	if len(versions) == 0 && r.Exists() {

@@ -17,7 +17,8 @@ type Selection struct {
 	Selector string   `json:"selector,omitempty"`
 	Names    []string `json:"names,omitempty"` // names, IDs and patterns
 	Except   []string `json:"except,omitempty"`
-	// Or has further selections, whose machines belong too. They have no Or of their own.
+	// Or lists alternative selections: a machine that matches any of them is selected too. They have no Or of their
+	// own.
 	Or []Selection `json:"or,omitempty"`
 }
 
@@ -28,7 +29,7 @@ func (s Selection) Parts() []Selection {
 	return append([]Selection{s}, others...)
 }
 
-// AnyOf returns the selection that has the machines of all parts. There must be at least one part.
+// AnyOf returns the union of the parts, dropping any that another part covers. There must be at least one part.
 func AnyOf(parts []Selection) Selection {
 	var needed []Selection
 	for _, part := range parts {
@@ -41,7 +42,7 @@ func AnyOf(parts []Selection) Selection {
 	return all
 }
 
-// Without returns the selection with these names or IDs as further exceptions.
+// Without returns the selection with these machines, given by name or ID, excluded.
 func (s Selection) Without(machines []string) Selection {
 	parts := s.Parts()
 	for i := range parts {
@@ -50,7 +51,7 @@ func (s Selection) Without(machines []string) Selection {
 	return AnyOf(parts)
 }
 
-// LimitedTo returns a selection of just these machines, of which s must select at least one. It keeps the labels, so that a
+// LimitedTo narrows s to these machines, of which s must select at least one. It keeps the label selectors, so that a
 // machine still leaves the selection when it loses a label.
 func (s Selection) LimitedTo(machines []*Machine) Selection {
 	var parts []Selection
@@ -71,8 +72,9 @@ func (s Selection) LimitedTo(machines []*Machine) Selection {
 	return AnyOf(parts)
 }
 
-// Covers reports whether s selects every present and future machine of the other part. It compares only the texts, so it can
-// miss a match.
+// Covers reports whether s selects every machine, present or future, that "other" selects. For example, role=kiosk
+// covers role=kiosk,site=north. It ignores Or and compares only the text, so it may return false for a selection that
+// is covered.
 func (s Selection) Covers(other Selection) bool {
 	labels := s.Selector == "" || s.Selector == other.Selector
 	if !labels && !strings.Contains(s.Selector+other.Selector, "(") {
@@ -82,7 +84,7 @@ func (s Selection) Covers(other Selection) bool {
 	return labels && names && isSubset(s.Except, other.Except)
 }
 
-// IsCoveredBy reports whether one of the parts Covers each part of s.
+// IsCoveredBy reports whether every alternative of s is covered by one of the parts. See Covers.
 func (s Selection) IsCoveredBy(parts []Selection) bool {
 	for _, own := range s.Parts() {
 		if !slices.ContainsFunc(parts, func(part Selection) bool { return part.Covers(own) }) {
@@ -96,7 +98,8 @@ func isSubset(some, all []string) bool {
 	return !slices.ContainsFunc(some, func(word string) bool { return !slices.Contains(all, word) })
 }
 
-// NamesOnly reports whether each part lists its machines by name, so that no further machine can come to match.
+// NamesOnly reports whether every alternative lists its machines by exact name or ID, so that it is not open to
+// machines that join later.
 func (s Selection) NamesOnly() bool {
 	return !slices.ContainsFunc(s.Parts(), func(part Selection) bool {
 		return len(part.Names) == 0 || slices.ContainsFunc(part.Names, nameset.IsPattern)
@@ -120,7 +123,7 @@ func (s Selection) String() string {
 	return printable.Line(strings.Join(words, " "))
 }
 
-// Args returns the words that make this selection on a command line, or nil if no words do.
+// Args returns the command-line arguments for this selection, or nil if a command line cannot express it.
 func (s Selection) Args() (words []string) {
 	switch {
 	case len(s.Or) > 0, s.Selector != "" && len(s.Names) > 0:
@@ -143,12 +146,13 @@ func (s Selection) About(mark wire.ReleaseMark) *wire.BatchAbout {
 	return &wire.BatchAbout{Kind: wire.KindRelease, Release: &mark, Selector: s.Selector, Names: s.Names, All: s.Selector == "" && len(s.Names) == 0}
 }
 
-// Filter is for the team's record of a batch.
+// Filter returns the selection as a filter for the plane, as stored in the team's record of a batch. It ignores Or.
 func (s Selection) Filter() *wire.MachineFilter {
 	return &wire.MachineFilter{Selector: s.Selector, Names: strings.Join(s.Names, " "), Except: strings.Join(s.Except, " ")}
 }
 
-// Matcher returns the test for a machine's signed entry. A name counts only if a person has confirmed it.
+// Matcher returns a function that tests a machine's signed name and labels against the selection. A name that the
+// machine chose itself selects nothing until a user confirms it. Retired machines never match.
 func (s Selection) Matcher() (func(*Machine) bool, error) {
 	var tests []func(*Machine) bool
 	for _, part := range s.Parts() {
@@ -179,7 +183,8 @@ func (s Selection) Choose(machines []*Machine) ([]*Machine, error) {
 	return Filter(machines, matches), nil
 }
 
-// ChooseTyped is choose for a selection that a person has just typed, and that may therefore have a mistake.
+// ChooseTyped is Choose for a selection that the user just typed. It also returns an error if a name is unknown or
+// nothing matches, because that is probably a typo.
 func (s Selection) ChooseTyped(machines []*Machine) ([]*Machine, error) {
 	if err := s.checkNames(machines); err != nil {
 		return nil, err
@@ -219,7 +224,8 @@ func (s Selection) NamesMachine(m *Machine) bool {
 	return slices.Contains(s.Names, m.Name) || slices.Contains(s.Names, m.ID)
 }
 
-// TypedSelection returns the selection of a revision, unless it is unreadable, or fleet has put it together.
+// TypedSelection returns the selection that the user typed for a revision. It returns the zero value if the body is
+// unreadable, or if the selection has alternatives, which only fleet creates.
 func (v *Revision) TypedSelection() Selection {
 	if v.Content == nil || len(v.Selection().Or) > 0 {
 		return Selection{}

@@ -7,8 +7,9 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// SetsFor returns the revisions whose sets can supply a machine's entry for a version, the latest set first. The first set
-// with an entry for the machine wins, so a machine never returns to an earlier secret. m is nil for a future machine.
+// SetsFor returns the revisions whose sets to search for a machine's per-machine file when it installs v, the newest
+// set first. The first set with a file for the machine wins, so a machine never goes back to an older secret. m is nil
+// for a machine that does not exist yet.
 func (r *Release) SetsFor(v *Revision, m *Machine) []*Revision {
 	sources := []*Revision{v}
 	if !r.HasRings {
@@ -23,20 +24,22 @@ func (r *Release) SetsFor(v *Revision, m *Machine) []*Revision {
 		if other.Removes() {
 			break
 		}
-		// The replacement of a frozen machine gets an earlier version, but no earlier secret.
+		// A machine that replaces a frozen one installs an old version, but must still get the current secret.
 		isCurrent := inherits && other.Entries > v.Entries && IsGood(other) && other.Selects(m)
 		if isCurrent || other.suppliesEntries(v, has) {
 			sources = append(sources, other)
 		}
 	}
-	// Of the versions that share a set, a good one stays, because only a good version retires earlier sets.
+	// Several versions can share a set. Put the good ones first so that they survive the deduplication, because only a
+	// good version retires earlier sets.
 	good := slices.DeleteFunc(slices.Clone(sources), func(v *Revision) bool { return !IsGood(v) })
 	sources = append(good, sources...)
 	slices.SortStableFunc(sources, func(x, y *Revision) int { return cmp.Compare(y.Entries, x.Entries) })
 	return slices.CompactFunc(sources, func(x, y *Revision) bool { return x.SetID == y.SetID })
 }
 
-// suppliesEntries reports whether a machine can get its entry from v's set when it installs another version.
+// suppliesEntries reports whether a machine may take its per-machine file from v's set while installing a different
+// version. "has" is what the machine has installed now.
 func (v *Revision) suppliesEntries(installing *Revision, has wire.MachineRelease) bool {
 	hasOwnEach := installing.Entries == installing.Number
 	switch {
@@ -46,14 +49,15 @@ func (v *Revision) suppliesEntries(installing *Revision, has wire.MachineRelease
 		return false
 	case v.NewEntries: // a member has replaced some secrets for all versions
 		return true
-	case v.Entries == has.Entry, v.Number == has.Number: // the machine keeps its present secret, also in a rollback
+	case v.Entries == has.Entry, v.Number == has.Number: // the machine keeps its present secret, even in a rollback
 		return true
 	}
-	// The secrets of a version reach other rings only after it is good, and only with a later version.
+	// Otherwise v's secrets are used only once v is good, and only for installing a later version.
 	return IsGood(v) && v.Mark().Number < installing.Mark().Number
 }
 
-// OverridesEntries reports whether a member has given machines later entries, which they get with v in place of v's own.
+// OverridesEntries reports whether "source" holds newer per-machine files from a member, which machines get instead of
+// v's own when they install v.
 func (r *Release) OverridesEntries(source, v *Revision) bool {
 	switch {
 	case v.Entries == 0, source.Entries <= v.Entries:
@@ -61,12 +65,14 @@ func (r *Release) OverridesEntries(source, v *Revision) bool {
 	case source.NewEntries:
 		return true
 	}
-	// An earlier version can have later entries than v if v is a rollback. Machines then keep those entries.
+	// If v is a rollback, it reuses an old set, so an earlier version can have newer files. Machines then keep the
+	// newer ones.
 	ownsSet := source.Entries == source.Number
 	return ownsSet && r.Rights.WasFull(source.EntriesBy) && source.suppliesEntries(v, wire.MachineRelease{})
 }
 
-// OriginOf returns the number of the set whose entries a set has copied, or else the number itself.
+// OriginOf returns the number of the set that a set was copied from (see MemberFields.CopiedFrom), or "set" itself if
+// it is not a copy.
 func (r *Release) OriginOf(set int64) int64 {
 	if v := r.Revision(set); v != nil && v.CopiedFrom != 0 {
 		return v.CopiedFrom
@@ -74,8 +80,9 @@ func (r *Release) OriginOf(set int64) int64 {
 	return set
 }
 
-// Retires reports whether the --each of a version has replaced an earlier set for a machine, which can be nil. That is so if the
-// version is for the whole ring of that set. In any other ring, a machine keeps its entry until it has got a later one.
+// Retires reports whether v's --each makes an earlier set obsolete for a machine, which can be nil. It always does if v
+// selects the whole ring that the earlier set was published for. Otherwise, a machine that v selects may use the
+// earlier set until it has installed a newer file.
 func (r *Release) Retires(v *Revision, set int64, m *Machine) bool {
 	set = r.OriginOf(set)
 	if set >= v.Entries {
@@ -97,8 +104,9 @@ func (r *Release) coversRingOf(v, earlier *Revision) bool {
 	return v.Content != nil && earlier.Content != nil && r.reachesAll(v) && earlier.Selection().IsCoveredBy(v.Selection().Parts())
 }
 
-// OwnEntriesFrom returns the number of the first set whose entry with the machine's name can be current. A machine that has got
-// its entry from a good version does not return to an earlier entry of its own, even if it leaves that version's ring.
+// OwnEntriesFrom returns the number of the oldest set in which a file named after the machine still counts. Once a
+// machine has installed a file from a good version, it never goes back to an older file of its own, even if it leaves
+// that version's ring.
 func (r *Release) OwnEntriesFrom(m *Machine) (number int64) {
 	if held := r.Revision(m.Installed(r.Name).Entry); held != nil && !held.NewEntries && IsGood(held) && r.CheckEntries(held) == nil {
 		number = held.Number
@@ -109,7 +117,8 @@ func (r *Release) OwnEntriesFrom(m *Machine) (number int64) {
 	return number
 }
 
-// AcceptsEntries reports whether the entries and copies that a key has added to a set count.
+// AcceptsEntries reports whether to trust the per-machine files and copies that a key added to a set. The key must be a
+// full member, or the job that created the set and may still add files.
 func (r *Release) AcceptsEntries(set SetID, signer string) bool {
 	return r.TrustOf(signer) == Full || (signer == set.EntriesBy && r.Rights.MayAddEntries(signer, r.Name))
 }

@@ -8,14 +8,15 @@ const (
 	Unproven  = "unproven"  // too few machines have succeeded so far
 	Failed    = "failed"    // machines have signed its failure
 	Cancelled = "cancelled" // a member has signed that it is not good
-	Undecided = "undecided" // it seems to have ended, or to have been good, and no signature shows that
+	Undecided = "undecided" // it appears to have ended, or to have been good, but no signature confirms that
 )
 
 // Judgement is the state of a version.
 type Judgement struct {
 	State string
 	Batch *wire.Batch // nil if the plane does not have it
-	// VouchedBy is the key whose verdict has decided that the version is good, or "".
+	// VouchedBy is the signer of the verdict, if the version is good only because of that verdict, and otherwise "".
+	// The version is held unless that key is still a full member.
 	VouchedBy string
 	Proved    bool    // its canaries have succeeded, whatever has happened since
 	Signed    Results // from the plane
@@ -32,8 +33,9 @@ func (r *Release) Judge(v *Revision, found Evidence) Judgement {
 	return j
 }
 
-// decideState is the table of states in the package's doc. The first rule that applies decides. "vouched" means that the
-// version is held unless the signer of its verdict is still a full member.
+// decideState implements the table of states in the package comment: the first rule that applies wins. "vouched" means
+// that the version is good only because of a verdict, so it is held unless that verdict's signer is still a full
+// member.
 func decideState(f facts) (state string, vouched bool) {
 	switch {
 	case f.needsNoProof:
@@ -49,7 +51,7 @@ func decideState(f facts) (state string, vouched bool) {
 		return Undecided, false
 
 	case f.keptByMember:
-		// 4. A member has seen how this round ended, and has decided.
+		// 4. A member saw how this round ended, and ran fleet release keep anyway.
 		return Good, true
 
 	case f.failureSigned:
@@ -57,11 +59,12 @@ func decideState(f facts) (state string, vouched bool) {
 		return Failed, false
 
 	case f.oldJobEnd != "":
-		// 6. The version was never good, so believing the job takes nothing from any machine.
+		// 6. The version was never good, so believing the job cannot downgrade any machine.
 		return f.oldJobEnd, false
 
 	case f.endReported:
-		// 7. Believing the report would let a token downgrade machines. Ignoring it could spread a bad version.
+		// 7. No signature confirms the report. Believing it would let anyone with a token downgrade machines by
+		// cancelling a batch, but ignoring it could spread a bad version.
 		return Undecided, false
 
 	case f.canariesSucceeded:
@@ -105,7 +108,8 @@ func IsGood(v *Revision) bool { return v.State == Good }
 // LastGood returns the good version with the highest number, or nil.
 func (r *Release) LastGood() *Revision { return Find(r.Versions(), IsGood) }
 
-// CanBeKept reports whether a member may declare an undecided version good.
+// CanBeKept reports whether a member may declare an undecided version good with fleet release keep. That is not allowed
+// if the version appears to have failed or been cancelled before its canaries succeeded.
 func (v *Revision) CanBeKept() bool {
 	switch {
 	case v.Proved:
@@ -119,7 +123,7 @@ func (v *Revision) CanBeKept() bool {
 	return !stopped && v.Batch.Counts.Failed == 0
 }
 
-// CheckUsable returns an error unless machines may catch up with a version.
+// CheckUsable returns an error if a version is held or undecided, so that fleet must not install it on more machines.
 func (r *Release) CheckUsable(v *Revision) error {
 	if err := r.CheckNotHeld(v); err != nil {
 		return err
@@ -133,8 +137,9 @@ func (r *Release) CheckUsable(v *Revision) error {
 // IsAborted reports whether fleet release back has ended the version before it was good.
 func (v *Revision) IsAborted() bool { return v.HasEnded() && v.Verdict != nil && v.Verdict.Doc.Aborted }
 
-// EachUnsettled yields the revisions about which fleet asks the plane: those down to the second good version of each ring, and
-// earlier ones without a verdict. The caller may change their states.
+// EachUnsettled yields the revisions whose batches fleet looks up at the plane: each ring's revisions down to its
+// second good version, and any older ones that are unproven or undecided. Stored verdicts are enough for the rest. The
+// caller may change a revision's state during the iteration.
 func (r *Release) EachUnsettled(yield func(*Revision) bool) {
 	goodInRing := map[string]int{}
 	for _, v := range r.Revisions {

@@ -168,8 +168,7 @@ func WithKey(r *history.Release, now teamlist.Key, before ...teamlist.Key) {
 	r.SetBody(r.Latest(), *r.Latest().Content)
 }
 
-// AsJob makes the release unreadable, as it is for a job.
-// AsJob makes a release look as it does to a computer without the team's key.
+// AsJob makes the release look as it does to a job, which does not have the team key.
 func AsJob(r *history.Release) {
 	for _, v := range r.Revisions {
 		v.Content, v.Unreadable = nil, history.ErrNoTeamKey
@@ -188,8 +187,7 @@ func SignedByLocalJob(numbers ...int64) func(*history.Release) {
 	}
 }
 
-// Exits returns one result for each exit code.
-// Exits returns the signed results of as many machines.
+// Exits returns one result for each exit code, each from a different machine.
 func Exits(codes ...int) (all history.Results) {
 	for i, code := range codes {
 		all.Add(history.SignedResult{Machine: strconv.Itoa(i), Exit: code})
