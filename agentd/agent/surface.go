@@ -17,7 +17,6 @@ import (
 	"fleet.example/fleet/agentd/hostshutdown"
 	"fleet.example/fleet/agentd/stopfile"
 	"fleet.example/fleet/agentd/watch"
-	"fleet.example/fleet/core/install/artifact"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/system/agentpath"
 	"fleet.example/fleet/core/system/durable"
@@ -31,7 +30,6 @@ func (a *Agent) serve(ctx context.Context) {
 	defer watches.Close()
 	s := &api.Server{Agent: a, Sessions: a.sessions, Tokens: a.tokens, Log: a.LogFile, Logger: a.Log, Watches: watches, AwaitsGroups: a.AwaitsGroups,
 		SessionWarning: a.logoutWarning, Workspaces: a.workspaces, Files: &files.Files{Tree: files.Everything{}, Home: a.Account.Home, Umask: fs.FileMode(a.Umask)}}
-	s.CodecProgram = filepath.Join(a.programs, artifact.Plugins)
 	handOver := a.handingOver.Load
 	var beside sync.WaitGroup
 	defer beside.Wait()

@@ -88,8 +88,6 @@ type Server struct {
 	Workspaces *workspace.Manager
 	Log        *logfile.File // served by the logs route
 	Logger     hclog.Logger
-	// CodecProgram is the path of fleet-plugins, which compresses copies. Without it, copies are not compressed.
-	CodecProgram string
 	// AwaitsGroups reports whether agentd is about to restart to pick up the account's new groups (see
 	// agent.Agent.AwaitsGroups). It can be nil.
 	AwaitsGroups func(ctx context.Context, ask bool) bool

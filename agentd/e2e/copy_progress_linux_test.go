@@ -3,8 +3,8 @@
 package e2e
 
 import (
-	"bytes"
 	"context"
+	"crypto/rand"
 	"io"
 	"os"
 	"regexp"
@@ -31,7 +31,9 @@ func TestCopyShowsProgressOnTerminal(t *testing.T) {
 	if err := os.MkdirAll(dir+"/src", 0o700); err != nil {
 		t.Fatal(err)
 	}
-	if err := os.WriteFile(dir+"/src/large", bytes.Repeat([]byte("0123456789abcdef"), 512<<10), 0o600); err != nil {
+	incompressible := make([]byte, 8<<20)
+	rand.Read(incompressible)
+	if err := os.WriteFile(dir+"/src/large", incompressible, 0o600); err != nil {
 		t.Fatal(err)
 	}
 	for _, x := range []struct{ args, shows string }{

@@ -6,14 +6,11 @@ import (
 	"context"
 	"encoding/json"
 	"net"
-	"os"
 	"os/exec"
-	"path/filepath"
 	"strings"
 	"sync/atomic"
 	"testing"
 
-	"fleet.example/fleet/contrib/test/programs"
 	"fleet.example/fleet/contrib/test/tier"
 	"fleet.example/fleet/core/protocol/wire"
 )
@@ -53,9 +50,6 @@ func TestCopyCompressesAndSkipsExistingFiles(t *testing.T) {
 	tier.NeedLinux(t)
 	t.Parallel()
 	m, _, _ := installed(t)
-	if err := programs.Build(filepath.Join(m.data, "v"), nil, "fleet-plugins"); err != nil {
-		t.Fatal(err)
-	}
 	m.start()
 	dir := t.TempDir()
 	sh := func(script string) {
@@ -92,13 +86,4 @@ func TestCopyCompressesAndSkipsExistingFiles(t *testing.T) {
 		sh("head -c 5000 /dev/urandom >" + route.to + "/1; touch -r src/1 " + route.to + "/1")
 		wantBytes(5000, 20_000)
 	}
-
-	t.Log("an agent without its helper copies without compression")
-	if err := os.Remove(filepath.Join(m.data, "v", "fleet-plugins")); err != nil {
-		t.Fatal(err)
-	}
-	if _, errOut, exit := m.fleet("", "cp", dir+"/src/log", "box:"+dir+"/plain"); exit != 0 {
-		t.Fatalf("fleet cp: got exit %v, stderr %q; want exit 0", exit, errOut)
-	}
-	sh("cmp src/log plain")
 }

@@ -16,8 +16,6 @@ import (
 	"fleet.example/fleet/core/install/osservice"
 	"fleet.example/fleet/core/install/steps"
 	"fleet.example/fleet/core/plugin/lock"
-	"fleet.example/fleet/core/protocol/filecopy"
-	"fleet.example/fleet/core/protocol/filecopy/zstdcodec"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/system/agentpath"
 	"fleet.example/fleet/plugins/firstparty"
@@ -61,9 +59,6 @@ func dispatch(args []string, version string, stdout, stderr io.Writer) int {
 	}
 	if name == firstparty.Program && len(args) == 3 && args[1] == wire.PatchVerb {
 		return patch.Main(args[2], os.Stdin, stdout, stderr)
-	}
-	if name == firstparty.Program && len(args) == 2 && args[1] == filecopy.CodecVerb {
-		return zstdcodec.Main(os.Stdin, stdout, stderr)
 	}
 	if name == firstparty.Program && len(args) == 4 && args[1] == wire.GatewayVerb {
 		return meeting.GatewayMain(os.Stdin, stdout, stderr, args[2], args[3])

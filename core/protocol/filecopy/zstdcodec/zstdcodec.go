@@ -1,5 +1,4 @@
-// Package zstdcodec implements filecopy.Codec with Zstandard (RFC 8878). It is a separate package so that agentd, which
-// imports filecopy, does not link the library.
+// Package zstdcodec implements filecopy.Codec with Zstandard (RFC 8878).
 package zstdcodec
 
 import (
@@ -64,13 +63,4 @@ func (c *codec) Close() {
 	if c.decoder != nil {
 		c.decoder.Close()
 	}
-}
-
-// Main serves a codec to the parent process, and returns the exit code.
-func Main(stdin io.Reader, stdout, stderr io.Writer) int {
-	if err := filecopy.ServeCodec(new(codec), stdin, stdout); err != nil {
-		fmt.Fprintf(stderr, "fleet-plugins %s: %v\n", filecopy.CodecVerb, err)
-		return 1
-	}
-	return 0
 }
