@@ -10,13 +10,16 @@ import (
 	"fleet.example/fleet/core/workstation/release/history"
 )
 
-// A version that is not good is no machine's target. A rollback therefore only has to abort its rollout: it ends the version,
-// cancels the waiting orders, and publishes the earlier version for just the machines that may have changed. The other
-// machines keep the number that they have, so no sync sends them anything.
+// This file handles rolling back a version that is not good. No machine catches up with such a version, so the rollback
+// only has to abort its rollout. It marks the version as ended, cancels its waiting orders, and publishes the earlier
+// version again for just the machines that may have started the bad one. The other machines are left alone, and no
+// later sync sends them anything.
 //
-// The verdict is stored first and the rollback last. After a crash between them, the same command does the rest.
+// The verdict is stored first and the rollback last. After a crash in between, running the same command again finishes
+// the job.
 
-// abortedBy returns the readable revision whose rollout a good rollback has ended, or nil.
+// abortedBy returns the revision whose rollout a rollback aborted. It returns nil if there is none, if that revision is
+// unreadable, or if the rollback is not good.
 func abortedBy(r *history.Release, rollback *history.Revision) *history.Revision {
 	if bad := r.Revision(rollback.Aborts); bad != nil && bad.Content != nil && history.IsGood(rollback) {
 		return bad
@@ -24,7 +27,8 @@ func abortedBy(r *history.Release, rollback *history.Revision) *history.Revision
 	return nil
 }
 
-// isRolledBack reports whether a version is aborted, and its rollback is good or has needed no order.
+// isRolledBack reports whether a version was aborted and nothing is left to do: either its rollback is good, or no
+// machine needs an order.
 func isRolledBack(r *history.Release, bad *history.Revision) bool {
 	switch {
 	case !bad.IsAborted():
@@ -38,14 +42,15 @@ func isRolledBack(r *history.Release, bad *history.Revision) bool {
 	return len(ToRollBack(r, Rollback{From: bad, For: ringOf(r, bad), Typed: withFrozen})) == 0
 }
 
-// coversRing reports whether a rollback selects all machines of the version that it leaves.
+// coversRing reports whether a rollback selects every machine of the version being rolled back.
 func coversRing(r *history.Release, rollback Rollback) bool {
 	ring := history.Filter(r.MachinesOf(ringOf(r, rollback.From)), rollback.From.Selects)
 	selected, _ := rollback.For.Choose(ring) // ChooseRollback has parsed it
 	return len(selected) == len(ring)
 }
 
-// canAbort reports whether a rollback can spare the machines that have not begun the bad version.
+// canAbort reports whether a rollback can simply abort the bad version's rollout, and so skip the machines that never
+// started installing it.
 func canAbort(r *history.Release, rollback Rollback) bool {
 	bad := rollback.From
 	mayHaveBeenGood := bad.Proved || bad.Batch == nil
@@ -54,16 +59,18 @@ func canAbort(r *history.Release, rollback Rollback) bool {
 		return false
 	case bad.TakesBack != 0, bad.Aborts != 0: // the command repeats an unfinished rollback
 		return false
-	case history.IsGood(bad), bad.State == history.Undecided && mayHaveBeenGood: // only a later number keeps machines from catching up with it
+	case history.IsGood(bad), bad.State == history.Undecided && mayHaveBeenGood: // machines would catch up with it, unless a later revision supersedes it
 		return false
 	case bad.HasEnded():
 		return true
 	}
-	// If the version goes on for other machines, it can still become good, and the selected machines need a later number.
+	// If the rollout continues on other machines, the version can still become good. The selected machines would then
+	// catch up with it, unless the rollback gives them a later number.
 	return coversRing(r, rollback)
 }
 
-// leavesGoodVersion reports whether --to names another version than a machine would have without the bad version.
+// leavesGoodVersion reports whether --to names a version other than the one that some selected machine would have if
+// the bad version had never been published. Aborting is then not enough.
 func leavesGoodVersion(r *history.Release, rollback Rollback) bool {
 	others := candidatesWithout(r, rollback.From)
 	return rollback.Exact && slices.ContainsFunc(r.MachinesOf(rollback.For), func(m *history.Machine) bool {
@@ -76,14 +83,15 @@ func candidatesWithout(r *history.Release, bad *history.Revision) history.Candid
 	return slices.DeleteFunc(r.Candidates(), func(v *history.Revision) bool { return v == bad })
 }
 
-// mayHaveBegun reports whether a machine may have run an order. A retry hides what happened in the earlier rounds.
+// mayHaveBegun reports whether a machine may have started an order. It assumes so for a retry, because the plane no
+// longer shows what happened in the earlier rounds.
 func mayHaveBegun(o wire.OrderRecord) bool {
 	isRetry := o.ID != o.Batch
 	return o.ClaimedAt != nil || o.MayHaveRun() || isRetry
 }
 
-// needsRollback reports whether a machine needs an order to be at a good version. target is the version that the machine
-// should have without the bad version, or nil.
+// needsRollback reports whether a machine needs an order to get back to a good version when "bad" is aborted. "target"
+// is the version that it would have without the bad one, or nil.
 func needsRollback(r *history.Release, m *history.Machine, bad, target *history.Revision) bool {
 	var wanted int64
 	if target != nil {
@@ -103,7 +111,7 @@ func needsRollback(r *history.Release, m *history.Machine, bad, target *history.
 	switch {
 	case m.Installed(r.Name).Number > wanted:
 		return true
-	case hasResult && bad.Mark().Number > wanted: // a late check can still report the earlier version
+	case hasResult && bad.Mark().Number > wanted: // the machine ran it, but its last check-in may still show the earlier version
 		return true
 	case m.OrderFor(bad) == nil && mayBeForgotten: // the plane cannot show that the machine never began
 		return true
@@ -113,7 +121,8 @@ func needsRollback(r *history.Release, m *history.Machine, bad, target *history.
 	return m.LacksVersion(target) || r.CheckUsable(target) != nil
 }
 
-// ToRollBack returns the selected machines that need an order.
+// ToRollBack returns the machines that need an order when a rollback aborts a rollout. It skips frozen machines, unless
+// the user selected them by name.
 func ToRollBack(r *history.Release, rollback Rollback) []*history.Machine {
 	others := candidatesWithout(r, rollback.From)
 	return history.Filter(Unfrozen(r, r.MachinesOf(rollback.For), rollback.Typed), func(m *history.Machine) bool {
@@ -121,7 +130,8 @@ func ToRollBack(r *history.Release, rollback Rollback) []*history.Machine {
 	})
 }
 
-// doubtSecondRollback returns a doubt if machines have just returned to the good version that they would now leave.
+// doubtSecondRollback returns a warning if the selected machines were already rolled back to their current version. The
+// user may be repeating the command without meaning to go back further.
 func doubtSecondRollback(r *history.Release, rollback Rollback) string {
 	if !history.IsGood(rollback.From) {
 		return ""

@@ -10,8 +10,9 @@ import (
 	"fleet.example/fleet/core/workstation/release/history"
 )
 
-// ChooseAgain returns the selected machines. It returns an error unless each can get the version that it should have.
-// A machine with a lost version can only get a new entry, for its next version.
+// ChooseAgain returns the machines that fleet release sync --again selects. It returns an error unless each of them can
+// reinstall the version that it should have. If the depot has lost a machine's version, the machine is accepted only
+// with "newEntries" (--each), and gets the new file with its next version.
 func ChooseAgain(r *history.Release, typed history.Selection, newEntries bool) (chosen []MachineState, _ error) {
 	if err := cmp.Or(r.RequireRings("--again"), r.CheckComplete()); err != nil {
 		return nil, err
@@ -22,7 +23,7 @@ func ChooseAgain(r *history.Release, typed history.Selection, newEntries bool) (
 	}
 	all := r.Candidates()
 	inRelease := history.Filter(machines, func(m *history.Machine) bool { return all.Assign(m).Latest != nil || m.Installed(r.Name).Number != 0 })
-	if typed.Selector != "" && len(inRelease) > 0 { // a site can have other machines too
+	if typed.Selector != "" && len(inRelease) > 0 { // a label may also match machines outside the release, so ignore those
 		machines = inRelease
 	}
 	for _, m := range machines {

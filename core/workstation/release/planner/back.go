@@ -11,20 +11,21 @@ import (
 	"fleet.example/fleet/core/workstation/release/history"
 )
 
-// Rollback is an earlier version, and the machines that return to it.
+// Rollback describes what fleet release back does: the machines in For go from the version From to the earlier version
+// To.
 type Rollback struct {
 	To  *history.Revision
 	For history.Selection
 
 	From  *history.Revision
-	Typed history.Selection // see delivery
-	Exact bool              // the person has named the version
+	Typed history.Selection // see Delivery.Typed
+	Exact bool              // the user chose the version with --to
 
 	aborts int64 // see history.MemberFields
 }
 
-// ChooseRollback decides what fleet release back does for the machines of a selection. If that is nil, it takes the machines
-// of the latest version or promotion, unless that would be a guess.
+// ChooseRollback decides what fleet release back does for the selected machines. If "typed" is nil, it rolls back the
+// machines of the latest version or promotion, and returns an error if the user might mean a different version.
 func ChooseRollback(r *history.Release, typed *history.Selection) (Rollback, error) {
 	rollback, err := chooseRollback(r, typed)
 	if err == nil && typed == nil {
@@ -33,7 +34,7 @@ func ChooseRollback(r *history.Release, typed *history.Selection) (Rollback, err
 	return rollback, err
 }
 
-// ChooseRollbackTo is ChooseRollback for a version that the person names. It must be a good version for all the machines.
+// ChooseRollbackTo is ChooseRollback for --to VERSION. That version must be good, and must select all the machines.
 func ChooseRollbackTo(r *history.Release, version string, typed history.Selection) (rollback Rollback, err error) {
 	if err := r.CheckComplete(); err != nil {
 		return rollback, err
@@ -63,8 +64,8 @@ func ChooseRollbackTo(r *history.Release, version string, typed history.Selectio
 	return rollback, r.CheckFiles(rollback.To)
 }
 
-// chooseRollback chooses the last good version that selected all the machines. It skips versions that were taken back, so that a
-// second rollback does not undo the first.
+// chooseRollback picks the latest earlier good version that selected the machines. It skips versions that were rolled
+// back before, so that a second rollback does not undo the first.
 func chooseRollback(r *history.Release, typed *history.Selection) (Rollback, error) {
 	if err := r.CheckComplete(); err != nil {
 		return Rollback{}, err
@@ -95,8 +96,8 @@ func chooseRollback(r *history.Release, typed *history.Selection) (Rollback, err
 	return rollback, err
 }
 
-// ringOf selects the machines of a version or promotion. It leaves out the pilots that should keep a later good version,
-// or the same version after a failed promotion.
+// ringOf returns the selection to use when rolling back a version or promotion. It excludes pilots that the rollback
+// must not affect: those on a later good version and, if a promotion failed, those that already had the version.
 func ringOf(r *history.Release, v *history.Revision) history.Selection {
 	all := r.Candidates()
 	parts := v.Selection().Parts()
@@ -122,7 +123,9 @@ func ringOf(r *history.Release, v *history.Revision) history.Selection {
 	return ring.Without(history.NamesOf(pilots))
 }
 
-// narrowBack returns the version that the selected machines leave, and a selection that adds no machine to the release.
+// narrowBack resolves the selection given to fleet release back. It returns the version to roll back, which must be the
+// same for all the machines. It also returns the selection restricted to the release's rings, so that a rollback never
+// adds a machine to the release.
 func narrowBack(r *history.Release, typed history.Selection) (from *history.Revision, _ history.Selection, _ error) {
 	if err := r.RequireRings("a selection for fleet release back"); err != nil {
 		return nil, typed, err
@@ -187,7 +190,8 @@ func narrowBack(r *history.Release, typed history.Selection) (from *history.Revi
 	return from, history.AnyOf(parts), nil
 }
 
-// versionBefore returns the good version to which these machines return from a version. Without machines, any good version fits.
+// versionBefore returns the good version that these machines go back to when "from" is rolled back. If "machines" is
+// empty, it considers the versions of every ring.
 func versionBefore(r *history.Release, from *history.Revision, machines []*history.Machine) (*history.Revision, error) {
 	inForce := from.State == history.Good && r.CheckNotHeld(from) == nil
 	if inForce && from.TakesBack != 0 {

@@ -11,7 +11,7 @@ import (
 	"fleet.example/fleet/core/workstation/release/history"
 )
 
-// BackHint is a fleet release back that works for the machines of one good version.
+// BackHint is a suggested fleet release back command, which fleet has checked would work for these machines.
 type BackHint struct {
 	From, To string
 	Machines []string
@@ -24,7 +24,7 @@ func (h *BackHint) Step(prefix string) remedy.Step {
 	return remedy.Fix(text, append([]string{"release", "back"}, h.Args...)...)
 }
 
-// hintBack returns nil if the version's machines have no rollback.
+// hintBack returns the command that rolls back a good version's machines, or nil if they cannot be rolled back.
 func hintBack(r *history.Release, v *history.Revision) *BackHint {
 	if !history.IsGood(v) || v.Content == nil {
 		return nil
@@ -45,9 +45,9 @@ func hintBack(r *history.Release, v *history.Revision) *BackHint {
 	return &BackHint{From: v.Version, To: rollback.To.Version, Machines: history.NamesOf(machines), Args: args}
 }
 
-// withoutKeepers excludes the machines that have a lost version later than v, because they need a different rollback.
-// Machines whose lost version was itself a rollback stay selected. It excludes by ID, so that a new disk with the same name
-// does not get v.
+// withoutKeepers excludes from a ring the machines that run a version later than v that the depot has lost, because
+// they need a different rollback. Machines whose lost version was itself a rollback stay selected. It excludes by ID,
+// so that a reinstalled machine with the same name is rolled back instead of getting v.
 func withoutKeepers(r *history.Release, ring history.Selection, v *history.Revision) history.Selection {
 	machines, _ := ring.Choose(r.Machines) // SetBody has parsed each part
 	var keepers []string
@@ -59,8 +59,8 @@ func withoutKeepers(r *history.Release, ring history.Selection, v *history.Revis
 	return ring.Without(keepers)
 }
 
-// typable returns a selection of a ring's machines that fits on a command line. It prefers labels to names, so that the
-// rollback also applies to machines that join later.
+// typable returns a selection of a ring's machines that can be written on a command line, for use in a hint. It prefers
+// labels to names, so that the command also applies to machines that join later.
 func typable(r *history.Release, ring history.Selection, machines []*history.Machine) history.Selection {
 	for _, part := range ring.Parts() {
 		if chosen, _ := part.Choose(machines); len(chosen) == len(machines) && part.Args() != nil {
@@ -75,16 +75,17 @@ func typable(r *history.Release, ring history.Selection, machines []*history.Mac
 	return history.Selection{Except: history.NamesOf(others)}
 }
 
-// failsCheck reports whether the check of the version that the machine has runs and fails.
+// failsCheck reports whether the health check of the machine's installed version is running and failing.
 func (s MachineState) failsCheck() bool { return releasestate.FailsCheck(s.Has) }
 
-// failsAtTarget reports whether the machine has the version that it should have, and fails that version's check.
+// failsAtTarget reports whether the machine has the version that it should have, and that version's health check fails.
 func (s MachineState) failsAtTarget() bool {
 	return s.failsCheck() && s.Target != nil && s.Has.Number == s.Target.Mark().Number
 }
 
-// blamesTarget reports whether a rollback of these machines must mean their good version, and not a later failed version.
-// That is so if all of them have their good version, and its health check fails on at least one.
+// blamesTarget reports whether a user who rolls back these machines must mean their current good version, and not a
+// later version that failed. It assumes so if all of them run their good version, and its health check fails on at
+// least one.
 func blamesTarget(r *history.Release, machines []*history.Machine) (fails bool) {
 	all := r.Candidates()
 	for _, m := range machines {
@@ -97,8 +98,9 @@ func blamesTarget(r *history.Release, machines []*history.Machine) (fails bool) 
 	return fails
 }
 
-// checkOneSuspect returns an error if a rollback without a selection is ambiguous: pilots have a later version than the last
-// change, or only another version fails its health check.
+// checkOneSuspect returns an error if it is unclear which version a rollback without a selection means. It normally
+// means the last change, "last". That is a guess if pilots have a later version, or if another version fails its health
+// check while "last" does not.
 func checkOneSuspect(r *history.Release, last *history.Revision) error {
 	if !history.IsGood(last) || r.CheckNotHeld(last) != nil {
 		return nil

@@ -8,14 +8,14 @@ import (
 	"fleet.example/fleet/core/workstation/release/history"
 )
 
-// Method is how a rollback ends the version that its machines leave.
+// Method says how a rollback is carried out.
 type Method int
 
 // Values of Method.
 const (
-	Returns          Method = iota // a later number outranks the version
-	Aborts                         // its rollout ends, and only the machines of ToRollBack get orders
-	AbortsAndReturns               // its rollout ends, and all selected machines get orders
+	Returns          Method = iota // publish the earlier version again, which supersedes the bad one
+	Aborts                         // stop the rollout, and send orders only to the machines from ToRollBack
+	AbortsAndReturns               // stop the rollout, and send orders to all selected machines
 )
 
 // Method chooses how to carry out the rollback.
@@ -29,7 +29,8 @@ func (rollback Rollback) Method(r *history.Release) Method {
 	return Aborts
 }
 
-// EndsVersion reports whether an abort ends the bad version for all its machines, and returns the verdict for that.
+// EndsVersion returns the verdict that marks the bad version as aborted, and reports whether to store it. It must not
+// be stored if the rollout continues on machines that the rollback does not select.
 func (rollback Rollback) EndsVersion(r *history.Release) (history.VerdictDoc, bool) {
 	verdict := history.VerdictDoc{State: history.Cancelled, Aborted: true}
 	if rollback.From.State == history.Failed {
@@ -38,7 +39,8 @@ func (rollback Rollback) EndsVersion(r *history.Release) (history.VerdictDoc, bo
 	return verdict, rollback.From.HasEnded() || coversRing(r, rollback)
 }
 
-// LimitedTo returns the rollback of an abort, for a result of ToRollBack that is not empty.
+// LimitedTo narrows an aborting rollback to the machines that need an order. They come from ToRollBack, and there must
+// be at least one.
 func (rollback Rollback) LimitedTo(r *history.Release, machines []*history.Machine) Rollback {
 	if coversRing(r, rollback) {
 		rollback.aborts = rollback.From.Number
@@ -53,14 +55,14 @@ func (rollback Rollback) LimitedTo(r *history.Release, machines []*history.Machi
 	return rollback
 }
 
-// Body returns the sealed part of the rollback's revision.
+// Body returns the body of the rollback's revision: the earlier version's work, for the rollback's machines.
 func (rollback Rollback) Body() *history.Body {
 	work := *rollback.To.Content
 	work.Machines = rollback.For
 	return &work
 }
 
-// Complete makes a new revision with that body the rollback, and returns its batch.
+// Complete fills in v, a new revision that was created from Body, as the rollback. It returns the orders to send.
 func (rollback Rollback) Complete(r *history.Release, v *history.Revision) *Delivery {
 	from, previous := rollback.From, rollback.To
 	v.Rollback = true
@@ -83,7 +85,8 @@ func (rollback Rollback) Complete(r *history.Release, v *history.Revision) *Deli
 	return d
 }
 
-// AddAbort adds the machines of an abort that get no order.
+// AddAbort adds the machines that an aborting rollback selects but sends no order: those whose waiting orders it
+// cancels, and frozen ones.
 func (p *Preview) AddAbort(r *history.Release, rollback Rollback) {
 	if isRolledBack(r, rollback.From) {
 		p.Warnings = append(p.Warnings, rollback.From.Mark().String()+" was already rolled back; to roll back further, specify machine names or a selector")
@@ -97,7 +100,7 @@ func (p *Preview) AddAbort(r *history.Release, rollback Rollback) {
 	}
 }
 
-// Doubt says why the person may not have meant a rollback with this preview, or returns "".
+// Doubt returns a warning if the previewed rollback may not be what the user meant, and otherwise "".
 func (rollback Rollback) Doubt(r *history.Release, p *Preview) string {
 	if rollback.Exact {
 		return ""
@@ -105,14 +108,15 @@ func (rollback Rollback) Doubt(r *history.Release, p *Preview) string {
 	return cmp.Or(doubtSecondRollback(r, rollback), doubtFrozenRollback(r, p))
 }
 
-// PendingRollback returns new orders for the selected machines that have yet to begin a good rollback, so that repeating the
-// command can give them another window. It returns nil if there are none. "typed" can be nil, and "to" can be empty.
+// PendingRollback handles a user who repeats fleet release back with another --window. If the latest change is a good
+// rollback, it returns new orders for the selected machines that have not started it yet, and otherwise nil. "typed"
+// can be nil, and "to" can be empty.
 func PendingRollback(r *history.Release, typed *history.Selection, to string) *Delivery {
 	v := r.Latest()
 	machines := r.Machines
 	all := r.Candidates()
 	if typed != nil {
-		machines, _ = typed.ChooseTyped(r.Machines) // the rollback reports a mistake
+		machines, _ = typed.ChooseTyped(r.Machines) // ChooseRollback reports any error
 		v = history.Find(all, func(v *history.Revision) bool { return slices.ContainsFunc(machines, v.Selects) })
 		if slices.ContainsFunc(machines, func(m *history.Machine) bool { return cmp.Or(all.Assign(m).Latest, v) != v }) {
 			return nil // another ring may still need its rollback

@@ -9,28 +9,32 @@ import (
 	"fleet.example/fleet/core/workstation/release/history"
 )
 
-// Request is what a person asks of a sync. With the zero value, the stored facts alone decide.
+// Request holds the options of a sync. The zero value is a plain fleet release sync of all machines.
 type Request struct {
 	Failed   bool // repeat orders that have failed
 	WithEach bool
 	Only     map[string]bool // the IDs of the machines; nil for all
-	// Again, unless it is nil, selects machines that install their version once more.
+	// Again is the selection of --again, or nil. Those machines install their version again.
 	Again  *history.Selection
-	Window orderspec.Window // only its Daily counts, and only with Again
-	// Kept has the numbers of the versions whose checks and orders should get their new author before the former key ends.
+	Window orderspec.Window // only Daily is used, and only with Again
+	// Kept holds the numbers of the versions that just got a new author. Their health checks and waiting orders are
+	// sent again, because machines stop those of a key that is removed.
 	Kept map[int64]bool
-	// ChangedLabels has the keys that the command has set or removed. It counts only for orders without a basis.
+	// ChangedLabels lists the label keys that this command just set or removed. For an order without a wire.OrderBasis,
+	// that is the only way to tell that a label changed.
 	ChangedLabels []string
-	// FormerName is the name that the command has just taken from the machine in Only, or "".
+	// FormerName is the previous name of the machine in Only, if this command just renamed it.
 	FormerName string
-	// Reinstalled has, by ID, the versions of the machine that the command has just deleted in favor of this one.
+	// Reinstalled is set if this command just deleted a machine and installed a new one in its place. It maps the new
+	// machine's ID to the versions that the old one had.
 	Reinstalled map[string][]wire.MachineRelease
 }
 
-// Concerns reports whether the request is for a machine.
+// Concerns reports whether the request applies to a machine.
 func (req Request) Concerns(m *history.Machine) bool { return req.Only == nil || req.Only[m.ID] }
 
-// mayOrder is false for a machine that has failed, unless the person asks. Otherwise cron would repeat a failure for ever.
+// mayOrder reports whether a sync may send the machine an order. After a failure, the user must ask with --failed or
+// --again. Otherwise a sync run from cron would repeat the failure forever.
 func (req Request) mayOrder(m MachineState) bool {
 	return m.State != releasestate.Failed || req.Failed || req.Again != nil
 }
@@ -40,7 +44,8 @@ type Planner struct {
 	Request
 	// Moves is the result of FindMoves. Without it, no machine counts as moved.
 	Moves map[string]Move
-	// AtPlane has, by ID, the machines of Affected with the names and labels that the plane has. It can be nil.
+	// AtPlane holds, by ID, the machines from Affected with the plane's copy of their names and labels, to compare with
+	// the signed ones. It can be nil.
 	AtPlane map[string]*history.Machine
 
 	r           *history.Release
@@ -55,7 +60,8 @@ func New(r *history.Release, req Request) *Planner {
 	return &Planner{Request: req, r: r, all: r.Candidates(), memberships: memberships(r), health: healthOf(r), replaced: replacedVersions(r)}
 }
 
-// Reason says why a machine gets or loses an order. The package's doc has the rule for each value.
+// Reason says why a machine gets an order, or why its order is cancelled. The package comment gives the rule for each
+// value.
 type Reason string
 
 // Reasons for cancelling a waiting order.
@@ -71,7 +77,8 @@ const (
 	Inherited        Reason = "the machine replaces one that ran this version"
 )
 
-// Reasons for an order. Asked, ReplacedEntry, OtherAuthor and NotSelected can have both effects.
+// Reasons for creating an order. ReplacedEntry, OtherAuthor and NotSelected from the list above can create one too, and
+// Asked can also cancel one.
 const (
 	Asked        Reason = "the command asks for a new order"
 	Behind       Reason = "the machine is missing its good version"
@@ -80,7 +87,7 @@ const (
 	CheckStopped Reason = "the health check has stopped"
 )
 
-// Disputed is the reason for leaving a machine alone.
+// Disputed is the reason for skipping a machine whose name or labels differ at the plane.
 const Disputed Reason = "the plane and this workstation disagree about the machine's name or labels"
 
 // Decision is one action on one machine.
@@ -91,7 +98,8 @@ type Decision struct {
 	Order   wire.OrderRecord  // for CancelsOrder
 }
 
-// Decide returns what a sync does to one machine: first the cancellations, and then the orders that it lacks after them.
+// Decide returns what a sync does to one machine: first the waiting orders to cancel, and then the orders that the
+// machine needs once those are gone.
 func (p *Planner) Decide(m *history.Machine) (decisions []Decision) {
 	if p.isDisputed(m) {
 		return []Decision{{Action: Skipped, Reason: Disputed}}
@@ -106,7 +114,7 @@ func (p *Planner) Decide(m *history.Machine) (decisions []Decision) {
 		}
 	}
 	cancelOutdated(m)
-	if len(cancelled) > 0 { // a cancelled order no longer keeps the machine from an earlier one, which can have a retired entry
+	if len(cancelled) > 0 { // without those orders, an earlier one could run, so check again for old secrets
 		cancelOutdated(m.WithOutdated(func(o wire.OrderRecord) bool { return cancelled[o.ID] }))
 	}
 	if p.mustForget(m) {
@@ -138,8 +146,9 @@ func (p *Planner) ordersFor(m MachineState) (orders []Decision) {
 	return orders
 }
 
-// outdatedHotfix returns the hotfix whose order fleet has cancelled, or nil. The plane's word is not enough to override a
-// freeze, so the signed version must say so too.
+// outdatedHotfix returns the hotfix that a frozen machine needs a new order for, because fleet cancelled the first one
+// as outdated, or nil. The plane must not be able to override a freeze, so the signed version has to list the machine
+// too.
 func (p *Planner) outdatedHotfix(m MachineState) *history.Revision {
 	o := m.OrderFor(m.Latest)
 	if !m.frozen || !releasestate.IsOutdated(o) {
@@ -155,8 +164,9 @@ func (p *Planner) outdatedHotfix(m MachineState) *history.Revision {
 	return nil
 }
 
-// keptMeanwhile returns the version that a machine keeps while its update waits for a window or for the version's health, so
-// that a repair need not wait too. It returns nil if the update does not wait, or if the machine cannot install that version again.
+// keptMeanwhile returns the installed version of a machine whose update is waiting, either for a window or because the
+// new version is unhealthy. A repair, such as a new secret, then reinstalls that version instead of waiting too. It
+// returns nil if no update is waiting, or if the installed version cannot be installed again.
 func (p *Planner) keptMeanwhile(m MachineState) *history.Revision {
 	isBehind := m.Target != nil && m.Target.Content != nil && m.Has.Number < m.Target.Mark().Number
 	if !isBehind || !m.Report.Rings {
@@ -187,7 +197,8 @@ func checkInstallable(r *history.Release, v *history.Revision) error {
 	return r.CheckFiles(v)
 }
 
-// decideRepair says which order a machine needs for the version that it already has.
+// decideRepair decides whether a machine must reinstall the version that it already has, or restart that version's
+// health check.
 func (p *Planner) decideRepair(m MachineState, installed *history.Revision) (Action, Reason) {
 	lastRepair := m.RepeatOf(p.r.Name)
 	mayRepair := !releasestate.IsOpen(lastRepair) && !releasestate.HasFailed(lastRepair)
@@ -198,7 +209,7 @@ func (p *Planner) decideRepair(m MachineState, installed *history.Revision) (Act
 		return Installs, ReplacedEntry
 	case mayRepair && m.Has.CheckStopped:
 		return RenewsCheck, CheckStopped
-	case p.Kept[m.Has.Number] && installed.HasCheck() && m.Report.Rings: // an older agent knows no authors
+	case p.Kept[m.Has.Number] && installed.HasCheck() && m.Report.Rings: // an older agent does not track who wrote a check
 		return RenewsCheck, OtherAuthor
 	}
 	return Unchanged, ""

@@ -9,27 +9,28 @@ import (
 	"fleet.example/fleet/core/workstation/release/history"
 )
 
-// Delivery says which machines get a version, when, and in which batch. It is plain data.
+// Delivery describes the orders to send for one version: which machines get them, when, and in which batch. It is plain
+// data.
 type Delivery struct {
 	Version  *history.Revision
 	Content  history.Body // a copy of the version's, with the window and the pacing of these orders
 	Machines []*history.Machine
-	// At most one of the next two is set. Without them, the orders form the batch that publishes the version.
+	// At most one of the next two fields is set. If neither is, the orders form the batch that publishes the version.
 	CatchesUp bool        // they form a batch of their own, whose failure does not count against the version
 	Continues *wire.Batch // they are added to this batch
-	// Repeats means that the machines have this number already, so that the batch says nothing about the version.
+	// Repeats means that the machines already have this version, so the batch's results do not affect its state.
 	Repeats bool
-	// Typed is the selection that a person has given. A machine that it names gets its order in spite of a freeze.
+	// Typed is the selection that the user typed. A machine that it lists by name gets its order even if it is frozen.
 	Typed     history.Selection
 	again     *history.Selection // see Request.Again
 	inherited map[string]bool    // by ID; see Planner.inherits
 
 	Options
 	FromDraft       bool // the command line has the files of the version
-	UploadsOwnFiles bool // the orders get those files, and not the files on the shelf
+	UploadsOwnFiles bool // a job cannot read the stored version, so its orders use the job's own files
 }
 
-// NewDelivery returns the batch that publishes a version whose body is open.
+// NewDelivery returns the batch that publishes a version. v.Content must not be nil.
 func NewDelivery(v *history.Revision, machines []*history.Machine) *Delivery {
 	return &Delivery{Version: v, Content: *v.Content, Machines: machines}
 }
@@ -52,7 +53,7 @@ func newCatchUp(v *history.Revision, machines []*history.Machine, now time.Time)
 	return d
 }
 
-// newRound returns orders for a batch that the plane has.
+// newRound returns orders to add to an existing batch at the plane.
 func newRound(v *history.Revision, machines []*history.Machine, live *wire.Batch, now time.Time) *Delivery {
 	d := NewDelivery(v, machines)
 	d.Continues = live
@@ -60,8 +61,9 @@ func newRound(v *history.Revision, machines []*history.Machine, live *wire.Batch
 	return d
 }
 
-// newNotice returns a batch that installs nothing, for machines that have the version with this mark. Its command runs
-// only if the mark removes the release, or if the plane has lied about the machine's version.
+// newNotice returns a batch that installs nothing, for machines that already have the version with this mark. It tells
+// them to restart the health check, or to leave the release. The placeholder command runs only in the latter case, or
+// if the plane lied about the machine's version.
 func newNotice(mark wire.ReleaseMark, author, command string, machines []*history.Machine, now time.Time) *Delivery {
 	v := &history.Revision{Signer: author, Content: &history.Body{Work: orderspec.Work{Argv: []wire.Exact{wire.Exact(command)}, InTurn: true, Release: &mark}}}
 	v.Header = history.Header{Release: mark.Name, Number: mark.Number}
@@ -79,8 +81,9 @@ func (d *Delivery) dropPacingIfNoneJoined() {
 	}
 }
 
-// RoundFor returns the round for further orders in a batch. New machines join a running round. All other orders begin a new
-// round.
+// RoundFor returns the round in which to add orders for these machines to a batch. "members" holds the IDs of the
+// machines already in it. If the batch is running and all the machines are new to it, they join the current round.
+// Otherwise a new round starts.
 func RoundFor(live *wire.Batch, members map[string]bool, machines []*history.Machine) int {
 	if IsRunning(live) && !slices.ContainsFunc(machines, func(m *history.Machine) bool { return members[m.ID] }) {
 		return live.Round
@@ -104,7 +107,7 @@ func IsRunning(live *wire.Batch) bool {
 	return live.State == wire.BatchActive || live.State == wire.BatchPaused
 }
 
-// Options has the flags of a command line that change its orders, but not their version.
+// Options holds the command-line flags that affect the orders, but are not stored in the version.
 type Options struct {
 	ExpiryChosen, WindowChosen, WithEach bool // see batch.Job
 }
@@ -118,7 +121,7 @@ func (d *Delivery) TakeOptions(draft Publication, typed orderspec.Work) {
 	d.Typed = draft.Machines
 }
 
-// Ring tells the plane what it needs for its page of releases.
+// Ring returns the description of the version's ring that the plane needs for its releases page.
 func (d *Delivery) Ring() *wire.ReleaseRing {
 	v := d.Version
 	ring := &wire.ReleaseRing{KeepsEarlier: v.Rings && !v.Only, Repeats: d.Repeats}

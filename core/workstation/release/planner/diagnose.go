@@ -13,7 +13,8 @@ import (
 	"fleet.example/fleet/core/workstation/release/history"
 )
 
-// Diagnose completes a summary with what only the entries show, so that nobody is told to repeat a sync that cannot help.
+// Diagnose adds to a summary the problems that show only in the per-machine files, such as a machine that has none.
+// Without it, fleet would suggest a sync that cannot help.
 func Diagnose(r *history.Release, sets Sets, sum *Summary) {
 	if sum.Problem != nil {
 		return
@@ -26,7 +27,7 @@ func Diagnose(r *history.Release, sets Sets, sum *Summary) {
 	p := New(r, Request{})
 	p.Moves = moves
 	sum.Outdated = p.outdatedMachines()
-	states, _ := Survey(r) // the summary begins with these machines, in this sequence
+	states, _ := Survey(r) // the summary begins with these machines, in this order
 	for i, m := range states {
 		shown := &sum.Machines[i]
 		move := moves[m.ID]
@@ -44,13 +45,14 @@ func Diagnose(r *history.Release, sets Sets, sum *Summary) {
 		case missesCopy(r, m) && !shown.OnItsWay:
 			shown.Obstacle = fault.Of(tooold.Agent(m.DisplayName(), "to get the per-machine file for its new label or name"))
 		case m.Target == nil, m.Target.Content == nil, shown.Remedy == RemedyEach:
-		case shown.Remedy == RemedySync, shown.Remedy == RemedyFailed, r.HasLossAfter(m.Target): // a restore can lose an entry that was added later
+		case shown.Remedy == RemedySync, shown.Remedy == RemedyFailed, r.HasLossAfter(m.Target): // a restore can lose a per-machine file that was added later
 			shown.Obstacle = fault.Of(obstacle(r, sets, m))
 		}
 	}
 }
 
-// missesCopy reports whether a machine has moved since its version, and its agent cannot install that version again.
+// missesCopy reports whether a machine got a different per-machine file after a change of name or label, but its agent
+// is too old to reinstall the current version with it.
 func missesCopy(r *history.Release, m MachineState) bool {
 	isCopy := func(v *history.Revision) bool {
 		return v.CopiedFrom != 0 && v.Number > m.Has.Number && v.Selects(m.Machine)
@@ -66,7 +68,8 @@ func errFrozenEmpty(r *history.Release, m *history.Machine) *fault.Error {
 		)
 }
 
-// CodeUnjoined is the code of the obstacle of a machine that gets its entry only after it has joined.
+// CodeUnjoined is the code of the MachineSummary.Obstacle of a machine that cannot get its per-machine file until it
+// joins.
 const CodeUnjoined = "not_joined"
 
 // obstacle returns why a sync cannot give a machine its good version, or nil.
@@ -98,7 +101,8 @@ func (p *Planner) outdatedMachines() []string {
 	}))
 }
 
-// Unsent is a revision whose command ended between the depot and the plane. Only that command can submit its batch.
+// Unsent is a revision that is stored in the depot, but whose command was interrupted before it submitted the batch. A
+// sync does not send it; the user must repeat that command.
 type Unsent struct {
 	Version string
 	Args    []string // for fleet, to repeat a rollback or a promotion; nil for a publication

@@ -1,12 +1,13 @@
-// Package planner decides what each machine gets of a release. It takes the history with the time at which it was read, and
-// the machines with their signed labels and open orders. It does no I/O; entries come through the interface Sets.
+// Package planner decides which orders each machine needs for a release. Its input is a history.Release, which includes
+// the machines with their signed labels and open orders. It does no I/O, and reads per-machine files through the Sets
+// interface. Package history defines the terms; in particular, an entry is a per-machine file.
 //
 // # Invariant (R53)
 //
-// A decision follows from stored facts: documents, labels, and the basis that the plane keeps with each order. After an
-// interrupted command, any sync therefore decides as that command would have, and a second sync finds nothing to do.
-// Summarize and Diagnose ask the same code, so fleet shows what a sync would do. Only the first batch of a revision needs
-// its own command again (Unsent).
+// Every decision follows from stored facts: the release's documents, the labels, and the basis that the plane stores
+// with each order (see outdated.go). So if a command is interrupted, the next sync reaches the same decisions, and a
+// second sync finds nothing to do. Summarize and Diagnose run the same code, so fleet shows what a sync would do. The
+// one exception is a revision's first batch, which only the original command can submit (see Unsent).
 //
 // # Rules
 //
@@ -37,11 +38,12 @@
 //	an expiry or a label has kept it from an unproven version  a round of that batch   Missed
 //	its hotfix is outdated                                     that hotfix             Hotfix
 //
-// Publishing, promoting, retrying and taking back choose their own machines (publish.go, promote.go, retry.go, back.go).
-// Every command ends in a Delivery, and three rules apply to each:
+// Publishing, promoting, retrying and rolling back choose their own machines (publish.go, promote.go, retry.go,
+// back.go). Every command produces a Delivery, and three rules apply to all of them:
 //
-//  1. A machine gets only the current entry of its name or its present labels, or else no order (entrychoice.go, moves.go).
-//  2. A freeze and a window hold, except in a first set-up. The preview names each override (freeze.go).
-//  3. The order of a version that is unhealthy everywhere waits, unless it is urgent, a repair, or for the replacement of
-//     a machine that ran the version (health.go).
+//  1. A machine gets only the current per-machine file for its name or its current labels. If there is none, it gets no
+//     order (entrychoice.go, moves.go).
+//  2. Freezes and windows apply, except during a machine's initial setup. The preview lists each override (freeze.go).
+//  3. If a version's health check fails on every machine that has it, its orders wait. The exceptions are urgent orders,
+//     repairs, and orders for the replacement of a machine that ran the version (health.go).
 package planner

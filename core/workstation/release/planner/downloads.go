@@ -12,12 +12,12 @@ import (
 )
 
 const (
-	// MinPatched is the size from which an archive is worth a patch, in bytes.
+	// MinPatched is the smallest archive, in bytes, for which fleet makes patches.
 	MinPatched = 64 << 10
 	maxBases   = 3
 )
 
-// Holding says which files of a release a machine has.
+// Holding describes the files that a machine has installed, from which a patch can start.
 type Holding struct {
 	Machine string
 	Number  int64 // of the installed version, or 0
@@ -29,8 +29,9 @@ type Holding struct {
 // IsUnreadable reports whether the machine could use a patch, if only the command could read its installed files.
 func (m Holding) IsUnreadable() bool { return m.Number != 0 && m.Files == "" && !m.OldAgent }
 
-// PatchBases returns the archives that most of the machines have. In a tie, the later version wins. It leaves out the
-// covered archives: the target, and the bases of existing patches.
+// PatchBases chooses the archives to make patches from: up to maxBases of those that the most machines have, preferring
+// the later version in a tie. It skips the digests in "covered", which are the target itself and the bases of existing
+// patches.
 func PatchBases(covered []string, machines []Holding) []string {
 	counts := map[string]int{}
 	latest := map[string]int64{}
@@ -46,8 +47,8 @@ func PatchBases(covered []string, machines []Holding) []string {
 	return bases[:min(len(bases), maxBases)]
 }
 
-// SortPatches begins with the patch for the first of the bases, because the agent of 4327fdef knows only one. The patch from
-// nothing fits every machine, so it is the last choice.
+// SortPatches puts the patch from bases[0] first, because agents from 4327fdef try only the first patch. A patch with
+// no base works on every machine but is the largest, so it comes last.
 func SortPatches(patches []*depot.KeptPatch, bases []string) {
 	rank := func(p *depot.KeptPatch) int {
 		switch {
@@ -61,8 +62,9 @@ func SortPatches(patches []*depot.KeptPatch, bases []string) {
 	slices.SortStableFunc(patches, func(a, b *depot.KeptPatch) int { return cmp.Compare(rank(a), rank(b)) })
 }
 
-// WantsPatchFromNothing reports whether a second copy of the whole archive is worth its space. A patch uses Zstandard, which
-// saves about a fifth of what the archive needs with DEFLATE.
+// WantsPatchFromNothing reports whether to also store the whole archive as a patch with no base, for machines that no
+// other patch fits. Patches use Zstandard, which is about a fifth smaller than the archive's DEFLATE, so this pays off
+// for large archives that compress well.
 func WantsPatchFromNothing(target *depot.KeptFiles, bases []string, machines []Holding) bool {
 	const least = 1 << 20
 	useful := append([]string{target.SHA256}, bases...)
@@ -70,7 +72,8 @@ func WantsPatchFromNothing(target *depot.KeptFiles, bases []string, machines []H
 	return target.StoredBytes >= least && target.StoredBytes < target.SizeBytes/2 && slices.ContainsFunc(machines, gains)
 }
 
-// whyWhole says why a machine downloads the whole archive, or returns "". "useful" has the target and the bases of its patches.
+// whyWhole returns why a machine must download the whole archive, or "" if it need not. "useful" lists the digests of
+// the target and of its patches' bases.
 func (m Holding) whyWhole(useful []string) string {
 	switch {
 	case m.Number == 0:
@@ -85,7 +88,8 @@ func (m Holding) whyWhole(useful []string) string {
 	return ""
 }
 
-// WholeDownloadNotes has one line for each reason of whyWhole.
+// WholeDownloadNotes returns notes that tell the user which machines must download the whole version, with one note for
+// each reason.
 func WholeDownloadNotes(size int64, useful []string, machines []Holding) (notes []string) {
 	if size < MinPatched {
 		return nil

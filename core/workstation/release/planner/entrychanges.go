@@ -16,13 +16,14 @@ import (
 	"fleet.example/fleet/core/workstation/release/history"
 )
 
-// EntryChanges has the names of the entries that a command replaces.
+// EntryChanges collects the names of the per-machine files that a command would change, for its preview.
 type EntryChanges struct {
 	Changed  []string
-	Returned []string // those among them whose new content an earlier entry has had
+	Returned []string // the changed files that revert to the content of an older set
 }
 
-// Compare adds an entry if its content differs from the present entry. It skips a first entry, and sets that cannot be read.
+// Compare records a per-machine file as changed if "next" differs from "present", and also as returned if an older set
+// had the same content. A machine's first file is not a change, and unreadable sets are ignored.
 func (c *EntryChanges) Compare(r *history.Release, sets Sets, present, next NamedEntry) {
 	if present.Name == "" || next.Name == "" || orderspec.SameEntry(present.Archive, next.Archive) || slices.Contains(c.Changed, next.Name) {
 		return
@@ -42,10 +43,10 @@ func (c *EntryChanges) Compare(r *history.Release, sets Sets, present, next Name
 	}
 }
 
-// Replaces is Compare for --again --each. It reports whether the machine gets other content. The entry of a label does not
-// replace a machine's own entry.
+// Replaces is Compare for --again --each. It reports whether the machine's per-machine file changes. A file named after
+// a label never replaces one named after the machine.
 func (c *EntryChanges) Replaces(r *history.Release, sets Sets, m MachineState, next NamedEntry) bool {
-	present, _ := entryOf(r, sets, m.Target, m.Machine) // an entry that cannot be read counts as changed
+	present, _ := entryOf(r, sets, m.Target, m.Machine) // a file that cannot be read counts as changed
 	if present.Name == m.Name && next.Name != m.Name {
 		return false
 	}
@@ -53,7 +54,8 @@ func (c *EntryChanges) Replaces(r *history.Release, sets Sets, m MachineState, n
 	return !orderspec.SameEntry(present.Archive, next.Archive)
 }
 
-// Doubt returns the warning about Returned, or "".
+// Doubt returns a warning if some files would revert to an earlier value, which may be a leaked secret, and otherwise
+// "".
 func (c *EntryChanges) Doubt() string {
 	if len(c.Returned) == 0 {
 		return ""
@@ -61,7 +63,8 @@ func (c *EntryChanges) Doubt() string {
 	return "these per-machine files would revert to an earlier value: " + strings.Join(nameset.Fold(c.Returned), ", ")
 }
 
-// AddEntryChanges names the entries that a new revision replaces, for its machines and for future machines.
+// AddEntryChanges warns about the per-machine files that a new revision would change, including those for machines that
+// do not exist yet.
 func (p *Preview) AddEntryChanges(r *history.Release, sets Sets, d *Delivery) {
 	v := d.Version
 	all := r.Candidates()
@@ -97,8 +100,9 @@ func (p *Preview) AddEntryChanges(r *history.Release, sets Sets, d *Delivery) {
 	p.AddDoubt(changes.Doubt())
 }
 
-// CheckOnlyAdds returns an error if the directory of a plain --each would change a machine's entry. "differing" has the archives
-// that differ from the version's own set. The result has the names among them that no machine has.
+// CheckOnlyAdds returns an error if --each would change a machine's existing per-machine file, because that requires
+// --again. "differing" holds the files from the directory that differ from the version's own set. It returns the names
+// of those that match no machine.
 func CheckOnlyAdds(r *history.Release, sets Sets, v *history.Revision, differing map[string][]byte, dir string) (unused []string, _ error) {
 	var changed []string
 	for _, name := range slices.SortedFunc(maps.Keys(differing), nameset.Compare) {
@@ -132,12 +136,12 @@ func CheckOnlyAdds(r *history.Release, sets Sets, v *history.Revision, differing
 		)
 }
 
-// SetsToExtend returns the versions whose sets get the new entries of fleet release sync --each. The first one is the latest.
+// SetsToExtend returns the versions to whose sets fleet release sync --each adds its new files, the latest first.
 func SetsToExtend(r *history.Release) ([]*history.Revision, error) {
 	if err := cmp.Or(r.CheckComplete(), r.CheckExists()); err != nil {
 		return nil, err
 	}
-	// A held version of another ring gets no orders, so it must not keep the entries from the other versions.
+	// Skip held versions. They get no orders anyway, and one in another ring must not block adding files to the rest.
 	usable := slices.DeleteFunc(r.InForce(), func(v *history.Revision) bool { return r.CheckNotHeld(v) != nil })
 	versions := slices.DeleteFunc(append([]*history.Revision{r.Latest()}, usable...), func(v *history.Revision) bool { return v.Entries == 0 })
 	if len(versions) == 0 {
@@ -153,7 +157,8 @@ func SetsToExtend(r *history.Release) ([]*history.Revision, error) {
 	return versions, r.CheckNotHeld(versions[0])
 }
 
-// NextVersionsOfJobs returns stand-ins for the versions without --each that a job can publish next.
+// NextVersionsOfJobs returns placeholders for the next version that a job might publish without --each, one for each
+// set that it could inherit. A member uses them to encrypt the copies that the job will need.
 func NextVersionsOfJobs(r *history.Release) (next []*history.Revision) {
 	for _, before := range slices.Compact([]*history.Revision{r.Versions()[0], r.LastGood()}) {
 		if before != nil && before.Entries != 0 && r.CheckEntries(before) == nil {

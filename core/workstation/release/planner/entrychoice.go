@@ -11,28 +11,30 @@ import (
 	"fleet.example/fleet/core/workstation/release/history"
 )
 
-// Query asks a set for the entry with a name, or else for the entry of one of the labels. Either can be empty.
+// Query asks a set for the per-machine file with this name or, if there is none, for one named after one of these
+// labels. Either field can be empty.
 type Query struct {
 	Name   string
 	Labels map[string]string
 }
 
-// TakeEntry looks in one set. It keeps the entry that it has found last, and returns orderspec.CodeNoEntry if there is none.
+// TakeEntry is the callback with which FindEntry looks in one set. It remembers the last file that it found, and
+// returns an error with orderspec.CodeNoEntry if the set has no matching file.
 type TakeEntry func(source *history.Revision, q Query) error
 
-// setUse says what the search for a machine's entry does with one set.
+// setUse says how the search for a machine's per-machine file treats one set.
 type setUse int
 
 const (
-	readSet        setUse = iota // take the machine's entry if the set has one
-	skipSet                      // go on with the next set
-	skipOutOfReach               // likewise, and name this cause if no set has an entry
-	supersedeSet                 // take an earlier entry, but send it with this set's number, because the machine refuses a lower number
-	endSearch                    // the machine has no entry, because all earlier ones were replaced
+	readSet        setUse = iota // take the machine's file if the set has one
+	skipSet                      // continue with the next set
+	skipOutOfReach               // continue too, but if no file is found, report that the signer has no access to the machine
+	supersedeSet                 // take an older set's file, but with this set's number, because the machine refuses a lower one
+	endSearch                    // the machine has no file, because all older ones were replaced
 	stopAtHeldSet                // the machine gets no order
 )
 
-// entrySearch finds the entry that one name gets with one version.
+// entrySearch finds the per-machine file for one name, when a given version is installed.
 type entrySearch struct {
 	r          *history.Release
 	installing *history.Revision
@@ -42,7 +44,7 @@ type entrySearch struct {
 	take       TakeEntry
 }
 
-// use judges one of the sources.
+// use decides how the search treats the set of one revision in s.sources.
 func (s entrySearch) use(source *history.Revision) setUse {
 	r, m := s.r, s.m
 	isFallback := source.Entries < s.installing.Entries
@@ -68,7 +70,7 @@ func (s entrySearch) use(source *history.Revision) setUse {
 	return readSet
 }
 
-// isRetired reports whether the --each of a later version among the sources has replaced a set.
+// isRetired reports whether a set is obsolete, because a later version in s.sources replaced it with its own --each.
 func (s entrySearch) isRetired(source *history.Revision) bool {
 	return slices.ContainsFunc(s.sources, func(later *history.Revision) bool {
 		owner := cmp.Or(s.r.Revision(later.Entries), later)
@@ -80,7 +82,8 @@ func (s entrySearch) isRetired(source *history.Revision) bool {
 	})
 }
 
-// keepsOwn reports whether a rollback may repeat the machine's own entry of a retired set, because the machine never got another.
+// keepsOwn reports whether a rollback may send a machine its file from a retired set. It may if that is the file that
+// the machine still has.
 func (s entrySearch) keepsOwn(source *history.Revision) bool {
 	return s.m != nil && s.installing.IsRollback() && s.m.Installed(s.r.Name).Entry == source.Entries
 }
@@ -95,13 +98,14 @@ func (s entrySearch) query(source *history.Revision) Query {
 	return Query{s.name, s.m.Labels}
 }
 
-// FindEntry calls take() with the sets that are current for a machine, until one has its entry. It returns the number that the
-// entry has in an order. m is nil if the name is that of a label, or of a future machine.
+// FindEntry finds a machine's per-machine file for installing v. It calls take() for each set that applies, the newest
+// first, until one has a file. It returns the set number to put in the order, which the machine uses to refuse older
+// files. m is nil if the name is a label, or belongs to no machine yet.
 func FindEntry(r *history.Release, v *history.Revision, name string, m *history.Machine, take TakeEntry) (number int64, missing error) {
 	s := entrySearch{r, v, name, m, r.SetsFor(v, m), take}
 	for i, source := range s.sources {
 		if m != nil && source.NewEntries && source.Content != nil && source.Selects(m) {
-			number = max(number, source.Entries) // otherwise the machine would seem to lack this revision for ever
+			number = max(number, source.Entries) // otherwise every later sync would think that the machine still needs this set
 		}
 		switch s.use(source) {
 		case skipSet:
@@ -140,8 +144,9 @@ func againWithEach(text string, r *history.Release, machine string) remedy.Step 
 	return remedy.Fix(text, "release", "sync", r.Name, "--again", machine, "--each", "DIR").WithPlaceholder()
 }
 
-// preferLaterEntry keeps the copy in sources[0] from hiding an entry that is later than its original, such as that of a
-// version that was promoted after the machine had moved. The order keeps the copy's number, because the machine refuses a lower one.
+// preferLaterEntry is called after a file was found in sources[0], a set of copies. Such a set has a new number but old
+// content, so it looks for a file that is newer than the original, such as one from a version that was promoted after
+// the machine was relabeled. The order keeps the copy's number, because the machine refuses a lower one.
 func (s entrySearch) preferLaterEntry(sources []*history.Revision) error {
 	for _, source := range sources[1:] {
 		isLater := s.r.OriginOf(source.Entries) > sources[0].CopiedFrom
@@ -155,7 +160,9 @@ func (s entrySearch) preferLaterEntry(sources []*history.Revision) error {
 	return nil
 }
 
-// preferOwnEntry keeps the replaced entry of a label from hiding a machine's own entry. Only a version's --each ends that entry.
+// preferOwnEntry is called after a file was found in a set from --again --each. A file named after the machine takes
+// precedence over one named after a label, even a newer one, so it looks for such a file back to the latest version's
+// own set.
 func (s entrySearch) preferOwnEntry(sources []*history.Revision) error {
 	for _, source := range sources {
 		if s.use(source) == readSet {
@@ -171,7 +178,8 @@ func (s entrySearch) preferOwnEntry(sources []*history.Revision) error {
 	return nil
 }
 
-// CheckEntryNumber returns an error if a machine, which can be nil, would refuse the result of FindEntry.
+// CheckEntryNumber returns an error if a machine would refuse the set number from FindEntry, because it already has a
+// newer file. m can be nil.
 func CheckEntryNumber(r *history.Release, m *history.Machine, number int64) error {
 	if m == nil || number >= entryOn(r, m) {
 		return nil
@@ -180,27 +188,31 @@ func CheckEntryNumber(r *history.Release, m *history.Machine, number int64) erro
 		WithSteps(againWithEach("to send the file again", r, m.DisplayName()), remedy.Fix("or publish a new version with --each"))
 }
 
-// Sets gives the planner the stored entries of a release. They can be large, so it asks only for those that it needs.
+// Sets gives the planner access to a release's per-machine files in the depot. They can be large, so it reads only the
+// sets that it needs.
 type Sets interface {
-	// Entries returns the set of a revision, by the name of a machine or by KEY=VALUE.
+	// Entries returns the files in a revision's set, keyed by machine name or by KEY=VALUE.
 	Entries(source *history.Revision) (map[string]history.Entry, error)
-	// SealedFor returns a function that reports whether an entry of that set was ever sealed for the machine.
+	// SealedFor returns a function that reports whether the file with a given name in that set was ever encrypted for
+	// the machine.
 	SealedFor(source *history.Revision, m *history.Machine) (func(name string) bool, error)
 }
 
-// NamedEntry is an archive with its name in the directory of --each. The zero value means that there is no entry.
+// NamedEntry is a per-machine file, with its name in the --each directory and the revision whose set holds it. The zero
+// value means that there is no file.
 type NamedEntry struct {
 	Name    string
 	Archive []byte
 	Source  *history.Revision
 }
 
-// entryOf returns the entry that a machine gets with a version.
+// entryOf returns the per-machine file that a machine gets when it installs v.
 func entryOf(r *history.Release, sets Sets, v *history.Revision, m *history.Machine) (NamedEntry, error) {
 	return readEntry(r, sets, v, m.Name, m)
 }
 
-// EntryNamed is entryOf for the name of a label, or of a present or future machine.
+// EntryNamed is like entryOf, but takes the file's name: a KEY=VALUE label, or the name of a machine that need not
+// exist yet.
 func EntryNamed(r *history.Release, sets Sets, v *history.Revision, name string) (NamedEntry, error) {
 	return readEntry(r, sets, v, name, r.MachineNamed(name))
 }

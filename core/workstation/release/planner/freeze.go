@@ -16,18 +16,20 @@ import (
 	"fleet.example/fleet/core/workstation/release/history"
 )
 
-// A frozen machine changes its version only by a command that names it. Versions still select the machine, so it stays in the
-// release, and catches up when its label goes.
+// A machine with the fleet.freeze label changes its version only if a command selects it by name. Other versions still
+// select it but send it no order, so it stays in the release, and catches up when the label is removed.
 
-// Unfrozen returns the machines that a command with this selection may change.
+// Unfrozen returns the machines that are not frozen, or that the typed selection lists by name.
 func Unfrozen(r *history.Release, machines []*history.Machine, typed history.Selection) []*history.Machine {
 	return history.Filter(machines, func(m *history.Machine) bool { return !r.IsFrozen(m) || typed.NamesMachine(m) })
 }
 
-// ChangesVersion is false for repairs and removals, which neither a freeze nor a machine's window holds back.
+// ChangesVersion reports whether the orders install a different version. Repairs and removals do not, so freezes and
+// window labels do not delay them.
 func (d *Delivery) ChangesVersion() bool { return !d.Repeats && !d.Version.Removes() }
 
-// breaksFreeze reports whether a machine is frozen, and not at this version.
+// breaksFreeze reports whether installing this version would move a frozen machine off the version that it is frozen
+// at.
 func breaksFreeze(r *history.Release, m *history.Machine, version wire.ReleaseMark) bool {
 	own := r.FrozenAt(m)
 	return r.IsFrozen(m) && (own == nil || own.Mark() != version)
@@ -37,7 +39,8 @@ func (d *Delivery) breaksFreeze(r *history.Release, m *history.Machine) bool {
 	return d.ChangesVersion() && breaksFreeze(r, m, d.Version.Mark())
 }
 
-// DropFrozen removes the machines that must keep their versions, and returns them. Each batch of each command passes here.
+// DropFrozen removes the frozen machines from the delivery, except those that the user selected by name, and returns
+// them. It is called for every batch, so no command can bypass a freeze.
 func (d *Delivery) DropFrozen(r *history.Release) (frozen []*history.Machine) {
 	stays := func(m *history.Machine) bool { return d.breaksFreeze(r, m) && !d.Typed.NamesMachine(m) }
 	frozen = history.Filter(d.Machines, stays)
@@ -45,7 +48,8 @@ func (d *Delivery) DropFrozen(r *history.Release) (frozen []*history.Machine) {
 	return frozen
 }
 
-// RecordFrozen completes a new revision with the result of DropFrozen. It returns an error if no machine is left to prove it.
+// RecordFrozen records in a new revision which frozen machines it skipped, given as the result of DropFrozen, and which
+// it overrides. It returns an error if all its machines were skipped, because the version could then never become good.
 func (d *Delivery) RecordFrozen(r *history.Release, frozen []*history.Machine) error {
 	v := d.Version
 	if len(d.Machines) == 0 && len(frozen) > 0 && v.HasBatch() {
@@ -65,13 +69,15 @@ func (d *Delivery) RecordFrozen(r *history.Release, frozen []*history.Machine) e
 	return nil
 }
 
-// hasLabelWindow reports whether the window in a machine's label applies to its order, unless the command has --window.
+// hasLabelWindow reports whether a machine's fleet.window label would apply to this order. It does not for repairs,
+// removals or the initial setup. The caller checks for --window.
 func (d *Delivery) hasLabelWindow(r *history.Release, m *history.Machine) bool {
 	return d.ChangesVersion() && !r.IsSettingUp(m)
 }
 
-// TakesLabelWindow reports whether a machine's order gets the window in its label, if it has that label. The label outranks the
-// window of the version, whose publisher may never have seen the label.
+// TakesLabelWindow reports whether a machine's order uses the window from its fleet.window label, if it has one. The
+// label overrides the window stored in the version, whose publisher may never have seen the label. A --window on this
+// command overrides both.
 func (d *Delivery) TakesLabelWindow(r *history.Release, m *history.Machine) bool {
 	return d.hasLabelWindow(r, m) && !d.WindowChosen
 }
@@ -80,7 +86,7 @@ func (d *Delivery) followsLabel(r *history.Release, m *history.Machine) bool {
 	return d.hasLabelWindow(r, m) && m.Labels[releasestate.WindowLabel] != ""
 }
 
-// VersionWindow returns the window of the work, unless the labels of all machines outrank it.
+// VersionWindow returns the version's own window, or "" if every machine has a label that overrides it.
 func (d *Delivery) VersionWindow(r *history.Release) wire.DailyWindow {
 	if slices.ContainsFunc(d.Machines, func(m *history.Machine) bool { return !d.followsLabel(r, m) }) {
 		return d.Content.Work.Window
@@ -88,7 +94,8 @@ func (d *Delivery) VersionWindow(r *history.Release) wire.DailyWindow {
 	return ""
 }
 
-// ChooseWindow gives the orders the window that the person has typed. Otherwise it returns a note on each window that applies.
+// ChooseWindow applies the user's --window to the orders. Without that flag, it returns notes about the windows that
+// will delay them.
 func (d *Delivery) ChooseWindow(r *history.Release, typed orderspec.Window) (notes []string, _ error) {
 	d.WindowChosen = typed.DailySet
 	if typed.DailySet {
@@ -104,7 +111,8 @@ func (d *Delivery) ChooseWindow(r *history.Release, typed orderspec.Window) (not
 	return notes, nil
 }
 
-// AddExceptions names the machines whose freeze or window a delivery overrides, and those that wait for the version's health.
+// AddExceptions warns about the machines whose freeze or window a delivery overrides, and about those whose orders will
+// wait because the version is unhealthy.
 func (p *Preview) AddExceptions(r *history.Release, d *Delivery) {
 	names := func(wanted func(*history.Machine) bool) string {
 		return strings.Join(nameset.Fold(history.NamesOf(history.Filter(d.Machines, wanted))), ", ")
@@ -139,13 +147,13 @@ func (p *Preview) AddExceptions(r *history.Release, d *Delivery) {
 	}
 }
 
-// FrozenEffect describes a machine that a freeze keeps from its order.
+// FrozenEffect returns the preview's entry for a machine that gets no order because it is frozen.
 func FrozenEffect(m *history.Machine, release string) Effect {
 	version := cmp.Or(m.Installed(release).Version, m.Labels[releasestate.FrozenAtPrefix+release], "no version")
 	return Effect{Action: Skipped, Reason: "frozen at " + version}
 }
 
-// errAllFrozen returns the error for a version that no machine could prove.
+// errAllFrozen returns the error for publishing a version whose machines are all frozen.
 func errAllFrozen(v *history.Revision, machines []*history.Machine) error {
 	return fault.New(fault.Refused, "frozen", "%s was not published because all its machines are frozen: %s", v.Mark(), phrase.Names(history.NamesOf(machines))).
 		WithSteps(
@@ -154,14 +162,14 @@ func errAllFrozen(v *history.Revision, machines []*history.Machine) error {
 		)
 }
 
-// pin makes the version of a frozen machine its target.
+// pin adjusts the assignment of a frozen machine, so that its target is the version that it is frozen at.
 func pin(r *history.Release, m *history.Machine, a history.Assignment) history.Assignment {
 	v := r.FrozenAt(m)
 	if v == nil {
 		return a
 	}
 	a.Target = v
-	// Only a version for which the machine has an order can still change it.
+	// A later version matters to a frozen machine only if the machine has an order for it, as with a hotfix.
 	ordered := func(other *history.Revision) bool {
 		return other.Mark().Number > v.Mark().Number && m.OrderFor(other) != nil
 	}
@@ -178,7 +186,8 @@ func (s MachineState) ShownState() string {
 	return s.WhileFrozen(s.Has)
 }
 
-// isLeftBy is false if all machines of a rollback are frozen at other versions, so that the rollback says nothing about rollback.from.
+// isLeftBy reports whether a rollback counts as taking back rollback.From. It does not if all its machines are frozen
+// at other versions, because they never ran that version.
 func isLeftBy(r *history.Release, rollback Rollback) bool {
 	machines := r.MachinesOf(rollback.For)
 	skipped := history.Filter(machines, func(m *history.Machine) bool {
@@ -187,7 +196,8 @@ func isLeftBy(r *history.Release, rollback Rollback) bool {
 	return len(skipped) == 0 || len(skipped) < len(machines)
 }
 
-// doubtFrozenRollback returns a doubt if a rollback may give a frozen machine a version that it has skipped.
+// doubtFrozenRollback returns a warning if a rollback changes a frozen machine's version, because the machine may have
+// skipped the version that it would go "back" to.
 func doubtFrozenRollback(r *history.Release, plan *Preview) string {
 	frozen := map[string]bool{}
 	for _, m := range r.Machines {
@@ -201,7 +211,8 @@ func doubtFrozenRollback(r *history.Release, plan *Preview) string {
 	return ""
 }
 
-// RejoinSteps returns the commands that take machines from their hotfixes to the versions of their rings.
+// RejoinSteps returns hints for unfrozen machines that still run a hotfix: the commands that move them to the version
+// that the rest of their ring has.
 func RejoinSteps(r *history.Release, machines []MachineState) (steps []remedy.Step) {
 	type change struct{ from, to *history.Revision }
 	var changes []change

@@ -10,11 +10,13 @@ import (
 	"fleet.example/fleet/core/workstation/release/history"
 )
 
-// The plane holds the orders of a version that is unhealthy everywhere, because no command runs when a machine returns. The
-// planner only marks the orders that are exempt, and tells the person.
+// A version whose health check fails on every machine that has it must not spread. The plane enforces that by holding
+// its orders, because no fleet command is running when an offline machine returns. The planner only marks the orders
+// that are exempt, and tells the user.
 
-// healthOf returns the evidence about each version, by number. Only the plane remembers the machines that left a failing
-// version. An older plane does not report them, but the orders that it holds show the fact too.
+// healthOf returns what is known about each version's health, by number. A version stays unhealthy after its failing
+// machines move off it, and only the plane remembers that. An older plane does not report it, so healthOf also infers
+// it from the orders that the plane is holding.
 func healthOf(r *history.Release) map[int64]releasestate.Health {
 	all := map[int64]releasestate.Health{}
 	for _, number := range r.LeftFailing {
@@ -38,12 +40,13 @@ func healthOf(r *history.Release) map[int64]releasestate.Health {
 	return all
 }
 
-// isUrgent returns wire.OrderBasis.Urgent.
+// isUrgent reports whether the machine's order runs even if the version is unhealthy, because it is a rollback or the
+// user selected the machine by name. See wire.OrderBasis.Urgent.
 func (d *Delivery) isUrgent(m *history.Machine) bool {
 	return d.Version.IsRollback() || d.Typed.NamesMachine(m) || (d.again != nil && d.again.NamesMachine(m))
 }
 
-// replacedVersions returns the numbers of the versions on replaced machines, by the names of their replacements.
+// replacedVersions maps the name of each replacement machine to the version numbers on the machines that it replaced.
 func replacedVersions(r *history.Release) map[string][]int64 {
 	numbers := map[string][]int64{}
 	for _, old := range r.Machines {
@@ -54,8 +57,9 @@ func replacedVersions(r *history.Release) map[string][]int64 {
 	return numbers
 }
 
-// inherits returns wire.OrderBasis.Inherited for an order that catches up with v, which can be nil. Such an order does not spread
-// the version, and the old hardware may have caused the failure.
+// inherits reports whether m replaces a machine that ran v, and has no version yet. Its order then runs even if v is
+// unhealthy: it does not spread the version further, and the old hardware may have caused the failure. v can be nil.
+// See wire.OrderBasis.Inherited.
 func (p *Planner) inherits(m *history.Machine, v *history.Revision) bool {
 	_, isUnconfirmed := m.Labels[naming.UnconfirmedLabel]
 	if !p.r.PlaneHasSwaps || isUnconfirmed || m.Installed(p.r.Name).Number != 0 {
@@ -71,8 +75,9 @@ func (p *Planner) inherits(m *history.Machine, v *history.Revision) bool {
 	return slices.Contains(p.replaced[m.Name], v.Mark().Number) || slices.ContainsFunc(p.Reinstalled[m.ID], ranVersion)
 }
 
-// isHeldInVain reports whether the plane holds an order for the version's health, and would not hold a new order. That happens if
-// the order was signed before the machine was confirmed, or by an older fleet.
+// isHeldInVain reports whether the plane is holding an order because its version is unhealthy, although a new order
+// would be exempt (see inherits). That happens if the order was signed before the machine was confirmed, or by an older
+// fleet.
 func (p *Planner) isHeldInVain(m *history.Machine, o wire.OrderRecord) bool {
 	if !slices.Contains(o.WaitsFor, wire.OrderWaitsHealth) || (o.Basis != nil && o.Basis.Inherited) {
 		return false
@@ -81,12 +86,12 @@ func (p *Planner) isHeldInVain(m *history.Machine, o wire.OrderRecord) bool {
 	return p.inherits(m, target) && target.Mark() == *o.Release
 }
 
-// Halt is a version whose orders the plane holds, because of releasestate.Health.Holds.
+// Halt describes a version whose orders the plane is holding because it is unhealthy. See releasestate.Health.Holds.
 type Halt struct {
 	Version string
 	Waiting []string  // the names of the machines
 	Back    *BackHint // nil if there is no rollback
-	CanSync bool      // fleet release sync --again installs the version all the same
+	CanSync bool      // fleet release sync --again can install the version anyway
 }
 
 func findHalts(r *history.Release) (halts []Halt) {

@@ -10,15 +10,17 @@ import (
 	"fleet.example/fleet/core/workstation/release/history"
 )
 
-// This file is about the machines that keep a version or an entry after a member has accepted its loss.
+// After the depot loses a version or per-machine file, for example in a restore, machines may still have it. Once a
+// member accepts the loss, they keep it until they get a later one. This file handles those machines.
 
-// keepsLost reports whether a machine has a lost version, and no later version has taken its place. target can be nil.
+// keepsLost reports whether a machine still runs a version that the depot lost, and that is newer than its target.
+// "target" can be nil.
 func keepsLost(r *history.Release, m *history.Machine, target *history.Revision) bool {
 	has := m.Installed(r.Name).Number
 	return r.IsLost(has) && has > r.Floor() && (target == nil || has > target.Mark().Number)
 }
 
-// keepersOfLost returns the machines with a lost version that no version in the depot selects.
+// keepersOfLost returns the machines that run a lost version, and that no remaining version selects.
 func keepersOfLost(r *history.Release) []*history.Machine {
 	all := r.Candidates()
 	return history.Filter(r.Machines, func(m *history.Machine) bool {
@@ -27,7 +29,7 @@ func keepersOfLost(r *history.Release) []*history.Machine {
 	})
 }
 
-// describeKeeper describes a machine of keepersOfLost.
+// describeKeeper returns the summary of a machine from keepersOfLost.
 func describeKeeper(r *history.Release, m *history.Machine) MachineSummary {
 	s := MachineState{Machine: m, Has: m.Installed(r.Name), Lost: true}
 	s.State = releasestate.Ahead
@@ -37,7 +39,7 @@ func describeKeeper(r *history.Release, m *history.Machine) MachineSummary {
 	return s.describe()
 }
 
-// CheckNotAllLost returns an error if only machines still have the release.
+// CheckNotAllLost returns an error if the depot has lost every version of the release, while machines still run one.
 func CheckNotAllLost(r *history.Release) error {
 	keepers := keepersOfLost(r)
 	if r.Exists() || len(keepers) == 0 {
@@ -51,8 +53,8 @@ func CheckNotAllLost(r *history.Release) error {
 		)
 }
 
-// entryOn returns the highest number that a machine's entry can have. An old agent does not report that number, so fleet
-// assumes that a lost version brought a new entry.
+// entryOn returns the number of the set that the machine's per-machine file came from. An old agent does not report it,
+// so if the machine runs a lost version, fleet assumes the worst: that the file came with that version.
 func entryOn(r *history.Release, m *history.Machine) int64 {
 	has := m.Installed(r.Name)
 	if has.Entry == 0 && r.IsLost(has.Number) {
@@ -61,12 +63,14 @@ func entryOn(r *history.Release, m *history.Machine) int64 {
 	return has.Entry
 }
 
-// needsLostEach reports whether v would run without the secret that a machine got with a lost version. v can be nil.
+// needsLostEach reports whether the machine got its per-machine file with a lost version, and v has no per-machine
+// files, so that v would run without the secret. v can be nil.
 func needsLostEach(r *history.Release, m *history.Machine, v *history.Revision) bool {
 	return (v == nil || v.Entries == 0) && keepsLost(r, m, nil) && r.IsLost(m.Installed(r.Name).Entry)
 }
 
-// checkEachNotLost returns an error if a new version lacks entries only because the depot has lost them.
+// checkEachNotLost returns an error if a new version would have inherited per-machine files that the depot has lost.
+// The user must pass --each again.
 func checkEachNotLost(r *history.Release, v *history.Revision, machines []*history.Machine) error {
 	needing := history.Filter(machines, func(m *history.Machine) bool { return needsLostEach(r, m, v) })
 	if len(needing) == 0 {
@@ -76,8 +80,8 @@ func checkEachNotLost(r *history.Release, v *history.Revision, machines []*histo
 		WithSteps(remedy.Fix("publish this version with --each and the directory that contains them"))
 }
 
-// hasLostEntry reports whether the depot may have only an earlier entry for a machine than the machine itself. The
-// machine would get no order for the next version.
+// hasLostEntry reports whether the depot lost the machine's current per-machine file, and has no newer one. Machines
+// refuse older files, so it would get no order for the next version.
 func hasLostEntry(r *history.Release, m MachineState) bool {
 	if m.Target == nil || m.Target.Entries == 0 || !r.IsLost(entryOn(r, m.Machine)) {
 		return false
@@ -103,7 +107,8 @@ func lostVersionOf(r *history.Release, m *history.Machine) *history.Revision {
 	return &history.Revision{VersionDoc: history.VersionDoc{Header: history.Header{Release: r.Name, Number: has.Number}, Version: phrase.Clean(has.Version)}}
 }
 
-// hasLostBack reports whether the depot has lost the rollback that took a machine away from its target. target can be nil.
+// hasLostBack reports whether a machine appears to have been rolled back from its target by a rollback that the depot
+// has lost: its lost version has the name of an earlier good version. "target" can be nil.
 func hasLostBack(r *history.Release, m *history.Machine, target *history.Revision) bool {
 	name := m.Installed(r.Name).Version
 	if target == nil || target.TakesBack != 0 || target.Version == name || !keepsLost(r, m, target) {
@@ -114,10 +119,11 @@ func hasLostBack(r *history.Release, m *history.Machine, target *history.Revisio
 	}) != nil
 }
 
-// LostBack is a fleet release back that the depot has lost, so that other machines get the version that was taken back.
+// LostBack describes a rollback that the depot has lost. Until someone repeats it, other machines get the version that
+// was rolled back.
 type LostBack struct {
 	From     string
-	Machines []string    // those that have gone back
+	Machines []string    // the machines that were rolled back
 	Repeats  []*BackHint // for the whole ring, and for these machines alone, because the selection is lost too
 }
 
@@ -145,7 +151,7 @@ func findLostBack(r *history.Release, machines []MachineState) *LostBack {
 	return lost
 }
 
-// hintBackByName returns nil if these machines have no common rollback.
+// hintBackByName returns the command that rolls back the named machines, or nil if one command cannot do that.
 func hintBackByName(r *history.Release, names ...string) *BackHint {
 	rollback, err := chooseRollback(r, &history.Selection{Names: names})
 	if err != nil {
@@ -154,7 +160,8 @@ func hintBackByName(r *history.Release, names ...string) *BackHint {
 	return &BackHint{From: rollback.From.Version, To: rollback.To.Version, Machines: rollback.For.Names, Args: append([]string{r.Name}, rollback.For.Names...)}
 }
 
-// hintBackFromLost returns nil if the machines of one lost version have no rollback to another version.
+// hintBackFromLost returns the command that rolls back machines that share a lost version, or nil if there is no other
+// version to go back to.
 func hintBackFromLost(r *history.Release, machines ...*history.Machine) *BackHint {
 	has := machines[0].Installed(r.Name)
 	back := hintBackByName(r, history.NamesOf(machines)...)
@@ -165,8 +172,8 @@ func hintBackFromLost(r *history.Release, machines ...*history.Machine) *BackHin
 	return back
 }
 
-// checkLatestNotLost returns an error if a rollback without a selection could mean a lost version, or would replace a lost
-// version on a machine. It allows repeating a lost rollback.
+// checkLatestNotLost returns an error if a rollback without a selection is ambiguous because of a lost version: the
+// user may mean that version, or the rollback would replace it on a machine. Repeating a lost rollback is allowed.
 func checkLatestNotLost(r *history.Release, rollback Rollback) error {
 	all := r.Candidates()
 	returning, _ := rollback.For.Choose(r.Machines) // SetBody has parsed each part
@@ -189,7 +196,8 @@ func checkLatestNotLost(r *history.Release, rollback Rollback) error {
 	return nil
 }
 
-// checkNoKeeper returns an error if one of these machines has only a lost version, and so no rollback.
+// checkNoKeeper returns an error if one of these machines cannot be rolled back, because it runs a lost version and no
+// other version selects it.
 func checkNoKeeper(r *history.Release, machines []*history.Machine) error {
 	for _, m := range keepersOfLost(r) {
 		if slices.Contains(machines, m) {

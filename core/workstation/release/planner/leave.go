@@ -9,7 +9,9 @@ import (
 	"fleet.example/fleet/core/workstation/release/history"
 )
 
-// memberships returns the versions that keep machines in the release. It returns nil unless the release is complete and readable.
+// memberships returns the versions that decide which machines belong to the release; a machine that none of them
+// selects must leave. It returns nil, so that no machine leaves, unless the team has rings and the release is complete
+// and readable.
 func memberships(r *history.Release) history.Candidates {
 	if !r.HasRings || !r.IsComplete() || checkReadable(r.Candidates()) != nil {
 		return nil
@@ -20,13 +22,14 @@ func memberships(r *history.Release) history.Candidates {
 	return r.Candidates()
 }
 
-// knowsPlaceOf reports whether it is certain which versions select a machine.
+// knowsPlaceOf reports whether fleet can be sure which versions select a machine. If not, it must not take the machine
+// out of the release.
 func (p *Planner) knowsPlaceOf(m *history.Machine) bool {
 	if len(p.memberships) == 0 || m.IsRetired() {
 		return false
 	}
 	if other := p.AtPlane[m.ID]; other != nil && p.all.Assign(other) != p.all.Assign(m) {
-		return false // a colleague may have changed the entry, and this computer lacks the change
+		return false // a colleague may have changed its name or labels, and this workstation is out of date
 	}
 	known := cmp.Or(p.memberships.Assign(m).Target, p.r.Revision(m.Installed(p.r.Name).Number)) // only a gap after this version matters
 	return p.r.CheckAfterGaps(known) == nil
@@ -34,7 +37,8 @@ func (p *Planner) knowsPlaceOf(m *history.Machine) bool {
 
 func (p *Planner) belongs(m *history.Machine) bool { return p.memberships.Assign(m).Latest != nil }
 
-// isUnselected reports whether a waiting order's version no longer selects its machine, or a machine that should leave belongs again.
+// isUnselected reports whether a waiting order contradicts the current selections. Either it installs a version that no
+// longer selects the machine, or it removes the release from a machine that is selected again.
 func (p *Planner) isUnselected(m *history.Machine, o wire.OrderRecord) bool {
 	switch {
 	case !p.knowsPlaceOf(m):
@@ -46,7 +50,8 @@ func (p *Planner) isUnselected(m *history.Machine, o wire.OrderRecord) bool {
 	return !p.belongs(m) || !slices.ContainsFunc(p.r.Revisions, selects)
 }
 
-// mustForget reports whether no version selects a machine that has the release, and no order has told it so.
+// mustForget reports whether a machine needs an order to leave the release: it has a version installed, no version
+// selects it any more, and it has no such order yet.
 func (p *Planner) mustForget(m *history.Machine) bool {
 	if m.Installed(p.r.Name).Number == 0 || p.belongs(m) || !p.knowsPlaceOf(m) || keepsLost(p.r, m, nil) {
 		return false

@@ -25,22 +25,25 @@ type Summary struct {
 	Unselected Counts `json:"-"`
 	// BackTo is the version to which fleet release back would return. It is empty if that command would refuse.
 	BackTo string `json:"back_to,omitempty"`
-	// BackArgs has the arguments of fleet release back for the first machine with RemedyBack. It is nil if there is no rollback.
+	// BackArgs holds the arguments of the fleet release back command that helps the first machine with RemedyBack. It
+	// is nil if no rollback is possible.
 	BackArgs []string `json:"-"`
-	// LostBack is nil unless a member should repeat a fleet release back.
+	// LostBack is set if the depot lost a rollback, which a member should repeat.
 	LostBack *LostBack `json:"-"`
-	// LostEach names the machines whose next version needs --each, because the depot has lost the first such files.
+	// LostEach names the machines whose next version must be published with --each, because the depot lost their
+	// per-machine files.
 	LostEach []string `json:"-"`
-	// Outdated names the machines that a sync takes an order or the release from.
+	// Outdated names the machines for which a sync would cancel an order, or remove the release.
 	Outdated []string `json:"-"`
-	// Halts has the versions whose orders wait, because they are unhealthy everywhere.
+	// Halts lists the versions whose orders the plane is holding, because their health check fails on every machine
+	// that has them.
 	Halts []Halt `json:"-"`
-	// Unsent has the unproven versions that machines with a good version should try, and for which the plane has no batch.
+	// Unsent lists the versions that were stored, but whose batch never reached the plane.
 	Unsent []Unsent `json:"-"`
-	// Problem says why no member signs orders for the release.
+	// Problem says why fleet cannot create orders for the release, such as a gap or a held version.
 	Problem      *wire.ErrorDetail `json:"problem,omitempty"`
 	ProblemSteps []remedy.Step     `json:"-"`
-	// Held says why a version in force is held, also if Problem is another one.
+	// Held says why a version in force is held. It is set even if Problem reports something else.
 	Held     string           `json:"-"`
 	Counts   Counts           `json:"counts"`
 	Machines []MachineSummary `json:"machines"`
@@ -101,27 +104,30 @@ type MachineSummary struct {
 	State    string `json:"state"`   // see package releasestate
 	Version  string `json:"version"` // empty if it has none
 	Target   string `json:"target"`  // the version that it should have; empty if no good version selects it
-	// Order is the ID of the order that is on its way or has failed. Why describes it for a person.
+	// Order is the ID of the machine's pending or failed order. Why explains the machine's state to the user.
 	Order    string `json:"order,omitempty"`
 	OnItsWay bool   `json:"on_its_way"`
 	Why      string `json:"why,omitempty"`
-	// CheckStopped means that the machine no longer runs the version's check. It then counts as unhealthy.
+	// CheckStopped means that the machine no longer runs the version's health check. It then counts as unhealthy.
 	CheckStopped bool `json:"check_stopped,omitempty"`
 	// Lost means that the depot has lost the machine's version. The machine keeps it until a later version selects it.
 	Lost bool `json:"lost,omitempty"`
 	// MayLackPromotion means that the depot may have lost the promotion that gave the machine its version.
 	MayLackPromotion bool `json:"-"`
-	// Remedy is one of the constants below, or empty if the machine needs none or only a new version helps.
+	// Remedy names the command that would fix the machine, as one of the Remedy constants. It is empty if the machine
+	// is fine, or if only a new version would help.
 	Remedy string `json:"remedy,omitempty"`
-	// ForeignEntry is the former name, or the former label as KEY=VALUE, whose entry the machine still has.
+	// ForeignEntry is set if the machine still has the per-machine file for a name or KEY=VALUE label that it no longer
+	// has. It holds that name or label.
 	ForeignEntry string `json:"foreign_entry,omitempty"`
-	// Obstacle is why that remedy would fail. Only Diagnose sets it.
+	// Obstacle says why Remedy would fail. Only Diagnose sets it.
 	Obstacle *fault.Error `json:"-"`
-	// FailsCheck means that the check of the machine's version fails, whatever its state is.
+	// FailsCheck means that the health check of the installed version is failing, whatever State says.
 	FailsCheck bool `json:"-"`
-	// Windowed is the order that is on its way, if that waits for its window.
+	// Windowed is the machine's pending order, if it is waiting for its window.
 	Windowed *wire.OrderRecord `json:"-"`
-	// Back takes back the version whose check fails on the machine. It is nil without such a version or a rollback.
+	// Back is the command that rolls back the version whose health check fails on the machine. It is nil if the check
+	// passes, or no rollback is possible.
 	Back *BackHint `json:"-"`
 	wire.MachineRef
 }
@@ -135,7 +141,7 @@ const (
 	RemedyBack   = "back"   // fleet release back
 )
 
-// Lacking returns the names of the machines that are behind a good version, with no order on its way.
+// Lacking returns the names of the machines that are missing their good version, and have no pending order.
 func (s Summary) Lacking() (names []string) {
 	for _, m := range s.Machines {
 		if m.Target != "" && m.State == releasestate.Behind && !m.OnItsWay {
@@ -145,7 +151,7 @@ func (s Summary) Lacking() (names []string) {
 	return names
 }
 
-// Summarize describes a release. It returns an error only if this computer cannot read the release.
+// Summarize describes a release. It returns an error only if this workstation cannot read the release.
 func Summarize(r *history.Release) (Summary, error) {
 	problem := cmp.Or(r.CheckComplete(), CheckNotAllLost(r))
 	sum := Summary{Name: r.Name, Rings: []Ring{}, Machines: []MachineSummary{}}
@@ -173,7 +179,8 @@ func (s *Summary) setProblem(err error) {
 	s.ProblemSteps = fault.Of(err).Steps()
 }
 
-// addRings fills in as much as it can, also for a release that is held.
+// addRings adds the release's versions, rings and machines to a summary. If it returns a problem, such as a held
+// version, it has still filled in as much as it could.
 func addRings(r *history.Release, sum *Summary) (problem error) {
 	machines, err := Survey(r)
 	if err != nil {
@@ -247,7 +254,8 @@ func addRings(r *history.Release, sum *Summary) (problem error) {
 	return problem
 }
 
-// remedyFor asks the code that plans a sync, so that a hint names only a command that does something.
+// remedyFor returns MachineSummary.Remedy. It runs the same code as a sync, so that fleet never suggests a sync that
+// would do nothing.
 func (p *Planner) remedyFor(m MachineState) string {
 	r := p.r
 	decisions := p.Decide(m.Machine)
@@ -325,13 +333,13 @@ func describeVersion(r *history.Release, v *history.Revision) *VersionSummary {
 type Concerns struct {
 	// Behind has, by release, the machines that lack its good version and have no order on its way.
 	Behind map[string][]string `json:"behind,omitempty"`
-	// Stopped has the releases for which no member signs orders.
+	// Stopped names the releases for which fleet cannot create orders. See Summary.Problem.
 	Stopped []string `json:"stopped,omitempty"`
 	// Error says why the releases could not be read.
 	Error string `json:"error,omitempty"`
 }
 
-// ConcernsOf sums up a result of ListIfAny. It returns nil if all fields would be empty.
+// ConcernsOf condenses the results of release.ListIfAny. It returns nil if nothing needs attention.
 func ConcernsOf(list []Summary, err error) *Concerns {
 	if err != nil {
 		return &Concerns{Error: fault.Of(err).Msg}

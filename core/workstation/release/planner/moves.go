@@ -10,20 +10,22 @@ import (
 	"fleet.example/fleet/core/workstation/release/history"
 )
 
-// An entry with the name KEY=VALUE is for the machines with that signed label. A machine's copy is stored under the label too,
-// so no command finds it after the machine has lost the label. That copy also shows any later command that the machine has moved.
-// The same holds for the entry with the name of a machine that is renamed.
+// A per-machine file is named after a machine, or after a label such as site=north. If a machine is renamed or
+// relabeled, it needs a different file. This file calls that a move.
+//
+// The copy that is encrypted for a machine is stored under the file's name, so commands stop finding it once the
+// machine no longer has that name or label. The leftover copy is also how any later command detects the move.
 
-// Move is a machine that has lost the label or the name for which it got its entry.
+// Move describes a machine that no longer has the name or label for which it got its per-machine file.
 type Move struct {
-	Left  string     // the name of that entry
-	Holds bool       // the machine has installed a version with that entry
-	Entry NamedEntry // for its present name or labels; empty if there is none
+	Left  string     // that former name or label
+	Holds bool       // the machine has installed a version with the former file
+	Entry NamedEntry // the file for its current name or labels; empty if there is none
 }
 
 func (m Move) isStranded() bool { return m.Left != "" && m.Entry.Name == "" }
 
-// isRename reports whether the machine's name has caused the move, and not a label.
+// isRename reports whether the move was caused by a rename, and not by a label change.
 func (m Move) isRename(machine *history.Machine) bool {
 	return m.Left != "" && (!orderspec.IsLabelEntry(m.Left) || machine.HasLabel(m.Left))
 }
@@ -41,7 +43,7 @@ func FindMoves(r *history.Release, req Request, sets Sets) (map[string]Move, err
 			continue
 		}
 		move, err := findMove(r, sets, m, all.Assign(m.Machine))
-		if err != nil && fault.CodeOf(err) != history.CodeMissing { // the orders that need lost entries report them
+		if err != nil && fault.CodeOf(err) != history.CodeMissing { // the orders that need the lost files report the error
 			return nil, err
 		}
 		if move.Left != "" {
@@ -51,7 +53,8 @@ func FindMoves(r *history.Release, req Request, sets Sets) (map[string]Move, err
 	return moves, err
 }
 
-// findMove takes the versions that the machine would have without a freeze, because its new entry must be the latest.
+// findMove detects whether a machine has moved, and finds its new per-machine file. "unfrozen" is the machine's
+// assignment ignoring any freeze, because even a frozen machine must get the latest file.
 func findMove(r *history.Release, sets Sets, m MachineState, unfrozen history.Assignment) (move Move, err error) {
 	var next []*history.Revision
 	if unfrozen.Latest.State == history.Unproven {
@@ -84,10 +87,12 @@ func findMove(r *history.Release, sets Sets, m MachineState, unfrozen history.As
 	return move, nil
 }
 
-// formerEntry returns the name of the entry that was last sealed for a machine, if that entry is no longer its own. v can be nil.
+// formerEntry returns the name of the per-machine file that was last encrypted for a machine, if the machine no longer
+// has that name or label, and otherwise "". v can be nil.
 //
-// A copy for the present name ends the search, because trying each name for each machine takes quadratic time. So if a version
-// is published between a rename and the next sync, a return to the former name goes unnoticed until the next order corrects it.
+// The search stops at a copy for the current name, because trying every name for every machine takes quadratic time.
+// That has one cost: if a machine is renamed, a version is published before the next sync, and the machine is renamed
+// back, the second rename goes unnoticed until the next order.
 func formerEntry(r *history.Release, sets Sets, v *history.Revision, m *history.Machine) (string, error) {
 	if v == nil || v.Entries == 0 {
 		return "", nil
@@ -113,7 +118,7 @@ func formerEntry(r *history.Release, sets Sets, v *history.Revision, m *history.
 			return "", err
 		}
 		isCurrent := false
-		isPending := replaces && source.Entries > has.Entry // an order can have this set's number with the entry of an earlier set
+		isPending := replaces && source.Entries > has.Entry // an order can have this set's number with the file from an earlier set
 		for name := range entries {
 			mayHave := !isNew || orderspec.IsLabelEntry(name) // saves trying each name for each new machine
 			if mayHave && isSealed(name) {
@@ -131,27 +136,29 @@ func formerEntry(r *history.Release, sets Sets, v *history.Revision, m *history.
 	return "", nil
 }
 
-// hasEntryByName reports whether the machine's name has chosen the entry of an order.
+// hasEntryByName reports whether an order's per-machine file was chosen by the machine's name, and not by a label.
 func hasEntryByName(o wire.OrderRecord) bool {
 	return o.Basis != nil && o.Basis.EntryName != "" && !orderspec.IsLabelEntry(o.Basis.EntryName)
 }
 
-// usesSet reports whether a machine has or awaits an entry with this number.
+// usesSet reports whether a machine has, or is waiting for, a per-machine file from the set with this number.
 func usesSet(r *history.Release, m *history.Machine, number int64) bool {
 	brings := func(o wire.OrderRecord) bool { return o.Basis != nil && o.Basis.Entry == number }
 	return m.Installed(r.Name).Entry == number || slices.ContainsFunc(m.WaitingFor(r.Name), brings)
 }
 
-// Replacement is the content of a revision that only gives some machines other entries.
+// Replacement is the content of a revision that installs no new version, and only changes some machines' per-machine
+// files.
 type Replacement struct {
-	Like       *history.Revision // has the version's name, and the name that the archives contain
+	Like       *history.Revision // supplies the version's name and the EachName
 	Machines   history.Selection
 	Archives   map[string][]byte
 	CopiedFrom int64 // see history.MemberFields
 }
 
-// Copies returns the revisions that give moved machines their new entries. A machine refuses an entry from an earlier
-// set, and reports only the number of the set, so each move needs a new number.
+// Copies returns the revisions that give moved machines their new per-machine files. Those files are already in the
+// depot, but are copied into a new set. A machine refuses files from an older set, and reports only the set's number,
+// so each move needs a new number.
 func (p *Planner) Copies() (copies []Replacement) {
 	r := p.r
 	for _, m := range r.Machines {
@@ -170,12 +177,12 @@ func (p *Planner) Copies() (copies []Replacement) {
 	return copies
 }
 
-// Body returns the sealed part of the revision.
+// Body returns the body of the replacement's revision. Its command is only a placeholder.
 func (c Replacement) Body() *history.Body {
 	return &history.Body{Work: orderspec.Work{Argv: []wire.Exact{"true"}}, Machines: c.Machines}
 }
 
-// Complete makes a new revision with that body the replacement.
+// Complete fills in v, a new revision that was created from Body, as the replacement.
 func (c Replacement) Complete(r *history.Release, v *history.Revision) {
 	v.NewEntries = true
 	v.CopiedFrom = c.CopiedFrom
@@ -187,8 +194,9 @@ func (c Replacement) Complete(r *history.Release, v *history.Revision) {
 	}
 }
 
-// Replace returns the revision of --again --each. A label's new entry is also for each machine that gets the label later.
-// "partial" has the labels whose other machines keep the earlier entry.
+// Replace returns the replacement for fleet release sync --again --each. A file named after a label also applies to
+// machines that get the label later, but not to unselected machines that have it now. "partial" lists the labels for
+// which some machines therefore keep the old file.
 func Replace(r *history.Release, machines []MachineState, archives map[string][]byte) (c Replacement, partial []string) {
 	c = Replacement{Like: machines[0].Target, Archives: archives}
 	for _, m := range machines {
@@ -214,14 +222,16 @@ func Replace(r *history.Release, machines []MachineState, archives map[string][]
 	return c, partial
 }
 
-// lacksEntry reports whether a member has replaced the entry with which a machine has installed its version.
+// lacksEntry reports whether the machine needs to reinstall its version, because a member has since replaced its
+// per-machine file.
 func lacksEntry(r *history.Release, m *history.Machine) bool {
 	has := m.Installed(r.Name)
 	installed := r.Revision(has.Number)
 	return m.Report.Rings && installed != nil && installed.Entries != 0 && hasReplacement(r, m, max(has.Entry, installed.Entries))
 }
 
-// hasReplacement reports whether a member has replaced a machine's entry with this number.
+// hasReplacement reports whether a member has replaced the per-machine file that a machine got from the set with this
+// number.
 func hasReplacement(r *history.Release, m *history.Machine, entry int64) bool {
 	return slices.ContainsFunc(r.Revisions, func(v *history.Revision) bool { return v.NewEntries && v.Entries > entry && v.Selects(m) })
 }

@@ -10,11 +10,14 @@ import (
 	"fleet.example/fleet/core/workstation/release/history"
 )
 
-// A signed order cannot change, so a sync cancels it when the facts have changed. The plane keeps those facts as the order's
-// basis. An order of an older command line, or at an older plane, has no basis. Only Request.ChangedLabels can
-// outdate the window of such an order, or explain its cancellation.
+// An order is signed, so it cannot be edited. If the facts behind it change while it waits, such as the machine's
+// fleet.window label, a sync cancels it and creates a new one. To make that detectable, the plane stores those facts
+// with the order, as its basis (wire.OrderBasis).
+//
+// Orders from an older fleet, or at an older plane, have no basis. For those, fleet notices a changed window or freeze
+// only in the command that changes the label (Request.ChangedLabels).
 
-// whyOutdated returns "" if a waiting order still applies.
+// whyOutdated returns the reason to cancel a waiting order, or "" if the order still applies.
 func (p *Planner) whyOutdated(m *history.Machine, o wire.OrderRecord) Reason {
 	v := p.r.RevisionOf(o)
 	changesVersion := o.Release.Number != m.Installed(p.r.Name).Number
@@ -46,14 +49,16 @@ func (p *Planner) whyOutdated(m *history.Machine, o wire.OrderRecord) Reason {
 	return ""
 }
 
-// countsAsOutdated reports whether an order that has ended without wire.OrderOutdated is renewed like one with that code.
+// countsAsOutdated reports whether a sync should replace a cancelled or refused order as if its code were
+// wire.OrderOutdated. That covers an order without a basis when the freeze label changes, and one that never ran and
+// whose version has a new author.
 func (p *Planner) countsAsOutdated(o wire.OrderRecord) bool {
 	lacksReason := o.State == wire.OrderCancelled && o.Code == "" && o.Basis == nil
 	neverRan := o.State == wire.OrderRefused || o.State == wire.OrderCancelled
 	return (lacksReason && slices.Contains(p.ChangedLabels, releasestate.FreezeLabel)) || (neverRan && p.hasOtherAuthor(o))
 }
 
-// isHotfix reports whether a person has left an order in spite of the machine's freeze. v can be nil.
+// isHotfix reports whether a user created an order on purpose despite the machine's freeze. v can be nil.
 func isHotfix(o wire.OrderRecord, v *history.Revision, m *history.Machine) bool {
 	if o.Basis != nil {
 		return o.Basis.Hotfix
@@ -80,11 +85,12 @@ func (p *Planner) hasForeignEntry(m *history.Machine, o wire.OrderRecord) bool {
 	return o.Basis.EntryName != "" && !m.HasLabel(o.Basis.EntryName)
 }
 
-// hasOtherWindow reports whether the machine's label has changed the window that an order should have. v can be nil.
+// hasOtherWindow reports whether an order has the wrong window, because the machine's fleet.window label changed after
+// the order was signed. v can be nil.
 func (p *Planner) hasOtherWindow(m *history.Machine, o wire.OrderRecord, v *history.Revision) bool {
 	label := m.Labels[releasestate.WindowLabel]
 	hasChanged := slices.Contains(p.ChangedLabels, releasestate.WindowLabel)
-	wasTyped := v == nil || v.IsRollback() || o.ID != o.Batch // only a rollback or a retry keeps --window out of its version
+	wasTyped := v == nil || v.IsRollback() || o.ID != o.Batch // only a rollback or a retry can have a --window that its version does not store
 	if o.Basis != nil {
 		hasChanged = o.Basis.WindowLabel != label
 		wasTyped = v == nil || o.Basis.OwnWindow
@@ -104,7 +110,8 @@ func (p *Planner) hasOtherAuthor(o wire.OrderRecord) bool {
 	return p.Kept[o.Release.Number] || (v != nil && o.Basis != nil && o.Basis.Author != history.SignerTag(v.AuthorKey()))
 }
 
-// Basis returns the facts that the plane keeps with a machine's order, without those of its entry.
+// Basis returns the facts that the plane stores with a machine's order, so that a later sync can tell if the order is
+// outdated. The caller adds those about the per-machine file.
 func (d *Delivery) Basis(r *history.Release, m *history.Machine) *wire.OrderBasis {
 	return &wire.OrderBasis{
 		Urgent:      d.isUrgent(m),
@@ -117,7 +124,8 @@ func (d *Delivery) Basis(r *history.Release, m *history.Machine) *wire.OrderBasi
 	}
 }
 
-// Affected returns the machines that lose an order, an entry or the release. The caller then sets AtPlane for them.
+// Affected returns the machines from which a sync would take something away: a waiting order, a per-machine file or the
+// release. The caller fetches the plane's view of them into AtPlane, so that Decide can skip disputed ones.
 func (p *Planner) Affected() []*history.Machine {
 	return history.Filter(p.r.Machines, func(m *history.Machine) bool {
 		outdated := func(o wire.OrderRecord) bool { return p.whyOutdated(m, o) != "" }
@@ -125,8 +133,8 @@ func (p *Planner) Affected() []*history.Machine {
 	})
 }
 
-// isDisputed reports whether the plane contradicts a label or name that would change a machine's orders. A colleague may have changed
-// it, and a computer that lacks her change must not undo it.
+// isDisputed reports whether the plane and the team directory disagree about a name or label that affects a machine's
+// orders. A colleague may have made a change that this workstation has not received yet, and a sync must not undo it.
 func (p *Planner) isDisputed(m *history.Machine) bool {
 	other := p.AtPlane[m.ID]
 	if other == nil {
@@ -159,7 +167,8 @@ func (p *Planner) disputesHold(m, atPlane *history.Machine) bool {
 	return atPlane.Name != m.Name || atPlane.Labels[inherited] != m.Labels[inherited] || p.all.Assign(atPlane) != p.all.Assign(m)
 }
 
-// hasRetiredEntry reports whether a machine would install an earlier version with an entry that its good version has retired.
+// hasRetiredEntry reports whether a waiting order for an earlier version carries a per-machine file that the machine's
+// target version has since replaced.
 func (p *Planner) hasRetiredEntry(m *history.Machine, o wire.OrderRecord) bool {
 	target := p.all.Assign(m).Target
 	if target == nil || o.Release.Number >= target.Mark().Number || !m.LacksVersion(target) || p.r.IsFrozen(m) {
@@ -168,7 +177,8 @@ func (p *Planner) hasRetiredEntry(m *history.Machine, o wire.OrderRecord) bool {
 	return p.r.Retires(cmp.Or(p.r.Revision(target.Entries), target), o.Basis.Entry, m)
 }
 
-// awaitsUnsentRollback reports whether a member has taken back a machine's version, and the command has submitted no orders.
+// awaitsUnsentRollback reports whether the machine's latest revision is a rollback whose command was interrupted before
+// it submitted the orders.
 func (p *Planner) awaitsUnsentRollback(m *history.Machine) bool {
 	v := p.all.Assign(m).Latest
 	return v != nil && v.IsRollback() && isUnsent(v) && !p.r.IsFrozen(m)

@@ -11,24 +11,24 @@ import (
 	"fleet.example/fleet/core/workstation/release/history"
 )
 
-// Preview accounts for each machine of a release that a command concerns.
+// Preview is what a command shows before it acts: the outcome for each machine of the release, and any warnings.
 type Preview struct {
 	Version  wire.ReleaseMark  // a sync's plan has only the name
 	For      history.Selection // of the revision that the plan stores, if any
 	Restores wire.ReleaseMark  // the earlier version that a rollback publishes again, if any
 	Outcomes []Outcome
 	Warnings []string
-	// Hints has commands that the person may want to run next.
+	// Hints has commands that the user may want to run next.
 	Hints []remedy.Step
-	// Doubts says why the person may not have meant this plan. A command then asks at a terminal, and
-	// warns in a script.
+	// Doubts lists reasons why the plan may not be what the user meant. In a terminal, the command then asks for
+	// confirmation. In a script, it only warns.
 	Doubts []string
 }
 
 // Action is what a plan does to a machine.
 type Action string
 
-// The first three actions are orders.
+// Values of Action. The first three create orders.
 const (
 	Installs     Action = "install"
 	RenewsCheck  Action = "check"  // only the health check starts again
@@ -38,10 +38,10 @@ const (
 	Skipped      Action = "skipped" // the machine should get an order, and cannot
 )
 
-// actions has the sequence in which a plan lists them.
+// actions lists the actions in the order in which a preview shows them.
 var actions = []Action{Installs, RenewsCheck, Leaves, CancelsOrder, Unchanged, Skipped}
 
-// Effect is an action with its versions.
+// Effect is an action, with the versions before and after it.
 type Effect struct {
 	Action Action           `json:"action"`
 	From   string           `json:"from"`         // the installed version; empty if there is none
@@ -88,7 +88,7 @@ func (p *Preview) Has(wanted ...Action) bool {
 	return slices.ContainsFunc(p.Outcomes, func(o Outcome) bool { return slices.Contains(wanted, o.Action) })
 }
 
-// Add completes an outcome with its machine, and adds it.
+// Add records an outcome for a machine, filling in its ID, name and installed version.
 func (p *Preview) Add(m *history.Machine, o Outcome) {
 	o.ID, o.Name = m.ID, m.DisplayName()
 	o.From = m.Installed(p.Version.Name).Version
@@ -141,7 +141,8 @@ func (p *Preview) unchanged(m *history.Machine) Effect {
 	}
 }
 
-// members returns the machines that have the release, or should have it as far as this computer can read.
+// members returns the machines that have the release installed or should have it. A job cannot read selections, so it
+// gets only the former.
 func members(r *history.Release) []*history.Machine {
 	all := r.Candidates()
 	return history.Filter(r.Machines, func(m *history.Machine) bool {

@@ -16,20 +16,21 @@ import (
 	"fleet.example/fleet/core/workstation/release/history"
 )
 
-// Promotion adds a selection to a good version.
+// Promotion describes what fleet release promote does: it extends a good version to more machines.
 type Promotion struct {
 	Version *history.Revision
 	For     history.Selection
-	// Done means that the version has this selection already.
+	// Done means that the version already covers this selection, so there is nothing to do.
 	Done bool
 
 	Machines []*history.Machine // those that get an order
 	Warnings []string
-	Typed    history.Selection // see delivery
+	Typed    history.Selection // see Delivery.Typed
 	Doubt    string            // see Preview.Doubts
 }
 
-// ChoosePromotion decides which machines get a version. Without a selection, it takes those of the earlier versions.
+// ChoosePromotion decides which machines fleet release promote gives a version to. If "typed" is nil, it uses the
+// selections of all the earlier versions in force.
 func ChoosePromotion(r *history.Release, version string, typed *history.Selection) (p Promotion, _ error) {
 	if err := cmp.Or(r.RequireRings("fleet release promote"), r.CheckComplete()); err != nil {
 		return p, err
@@ -97,7 +98,8 @@ func ChoosePromotion(r *history.Release, version string, typed *history.Selectio
 	return p, nil
 }
 
-// describeRings names the version and the machines of each ring that has some of these machines.
+// describeRings groups machines by the version that they should have now, and returns a phrase such as "v4 on k1, k2"
+// for each group.
 func describeRings(r *history.Release, machines []*history.Machine) (rings []string) {
 	all := r.Candidates()
 	// The machines that have returned from an aborted version still belong to their earlier ring.
@@ -115,7 +117,8 @@ func describeRings(r *history.Release, machines []*history.Machine) (rings []str
 	return rings
 }
 
-// judgePilots returns an error if the plane would hold the version's orders, and a warning if its check fails only on some machines.
+// judgePilots checks a version's health before it is promoted. It returns an error if the plane would hold the new
+// orders because the version is unhealthy everywhere, and a warning if the health check fails on only some machines.
 func judgePilots(r *history.Release, v *history.Revision) (warnings []string, _ error) {
 	failing := history.NamesOf(history.Filter(r.Machines, func(m *history.Machine) bool {
 		has := m.Installed(r.Name)
@@ -139,7 +142,8 @@ func judgePilots(r *history.Release, v *history.Revision) (warnings []string, _ 
 		)
 }
 
-// checkNotOvertaken returns an error if a machine that is not a pilot of a version should have a later number.
+// checkNotOvertaken explains a promotion that would create no orders. It returns an error if one of the newly selected
+// machines should have a later version instead.
 func checkNotOvertaken(r *history.Release, v *history.Revision, machines []*history.Machine) error {
 	all := r.Candidates()
 	for _, m := range machines {
@@ -171,13 +175,15 @@ func checkPromotable(r *history.Release, v *history.Revision) error {
 
 // PromoteOptions says how quickly and when the machines of a promotion get the version.
 type PromoteOptions struct {
-	// Pacing gets the number of machines, and whether the version has --verify, --undo or --reboot.
+	// Pacing returns the pacing for this many machines. "phased" is true if the version has --verify, --undo or
+	// --reboot.
 	Pacing   func(machines int, phased bool) wire.Pacing
 	Window   *orderspec.Window
 	WithEach bool
 }
 
-// Body returns the work of the promotion's revision.
+// Body returns the body of the promotion's revision: the version's work, with the promotion's machines, timing and
+// pacing.
 func (p Promotion) Body(r *history.Release, opts PromoteOptions) (*history.Body, error) {
 	d := NewDelivery(p.Version, nil)
 	d.RenewExpiry(r.Rights.Now)
@@ -191,7 +197,7 @@ func (p Promotion) Body(r *history.Release, opts PromoteOptions) (*history.Body,
 	return work, err
 }
 
-// Complete makes a new revision with that body the promotion, and returns its batch.
+// Complete fills in v, a new revision that was created from Body, as the promotion. It returns the orders to send.
 func (p Promotion) Complete(r *history.Release, v *history.Revision, opts PromoteOptions) *Delivery {
 	v.Base = p.Version
 	v.Promotes = p.Version.Number

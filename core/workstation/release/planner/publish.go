@@ -15,7 +15,7 @@ import (
 	"fleet.example/fleet/core/workstation/release/history"
 )
 
-// Publication is what a person asks of fleet run --release, apart from the work.
+// Publication holds the arguments of fleet run --release, apart from the work to run.
 type Publication struct {
 	Version   string
 	Machines  history.Selection
@@ -25,10 +25,11 @@ type Publication struct {
 	Options
 }
 
-// CodeDiffers is the code of the error for a version that is given again with other content.
+// CodeDiffers is the code of the error for publishing an existing version name with different content.
 const CodeDiffers = "version_differs"
 
-// AddDropped adds the machines that leave the release, because a version ends all earlier versions.
+// AddDropped adds the machines that will leave the release once the new version is good. Call it if the version retires
+// all earlier ones: with --only, or in a team that is not upgraded.
 func AddDropped(r *history.Release, plan *Preview, draft Publication) {
 	dropped := plan.Unlisted(members(r))
 	if len(dropped) == 0 {
@@ -43,8 +44,8 @@ func AddDropped(r *history.Release, plan *Preview, draft Publication) {
 	}
 }
 
-// takenBackBy returns the key that has taken back the version with this name. It returns "" if there is no such key, or if
-// a member has published or promoted the version since.
+// takenBackBy returns the key that rolled back the version with this name. It returns "" if nobody did, or if a member
+// has published or promoted the version again since.
 func takenBackBy(r *history.Release, version string) string {
 	for _, v := range r.Revisions {
 		left := r.Revision(v.TakesBack)
@@ -73,13 +74,13 @@ func findPublication(r *history.Release, name string) *history.Revision {
 	return last
 }
 
-// inheritEntries gives a new version without --each the entries of the version before it.
+// inheritEntries makes a version that is published without --each reuse the per-machine files of the previous version.
 func inheritEntries(r *history.Release, v *history.Revision) error {
 	if !r.Exists() {
 		return nil
 	}
 	before := r.Versions()[0]
-	if r.HasRings { // the entries of a version that has failed, or is still being tried, do not spread to other rings
+	if r.HasRings { // the files of a failed or unproven version must not spread to other rings
 		before = cmp.Or(history.Find(r.Versions(), func(other *history.Revision) bool {
 			return other.Entries != 0 && (other.State == history.Good || !other.Rings || bytes.Equal(other.Scope, v.Scope))
 		}), before)
@@ -91,12 +92,13 @@ func inheritEntries(r *history.Release, v *history.Revision) error {
 	return r.CheckEntries(before)
 }
 
-// ErrNoEntries returns the error for a version without --each.
+// ErrNoEntries returns the error for a command that needs per-machine files, if the version has none.
 func ErrNoEntries(v *history.Revision) error {
 	return fault.Usagef("%s has no per-machine files", v.Mark()).WithSteps(remedy.Fix("publish a new version with --each"))
 }
 
-// Repeated returns the version to which a draft with a known name only adds missing orders, or nil if it needs a new number.
+// Repeated handles publishing a version name that already exists. It returns the existing revision if the command only
+// has to send that revision's missing orders, nil if it must store a new revision, and an error if the content differs.
 func (draft Publication) Repeated(r *history.Release, work *history.Body) (*history.Revision, error) {
 	earlier := draft.earlierPublication(r)
 	if err := draft.checkSame(earlier, work); err != nil || !draft.repeats(r, earlier) {
@@ -105,7 +107,7 @@ func (draft Publication) Repeated(r *history.Release, work *history.Body) (*hist
 	return earlier, nil
 }
 
-// Complete makes a new revision with the draft's work a version, and returns its batch.
+// Complete fills in v, a new revision with the draft's work, as a version. It returns the orders to send.
 func (draft Publication) Complete(r *history.Release, v *history.Revision, machines []*history.Machine) (d *Delivery, err error) {
 	work := v.Content.Work
 	v.Only = draft.Only && r.HasRings
@@ -126,7 +128,7 @@ func (draft Publication) Complete(r *history.Release, v *history.Revision, machi
 	return d, cmp.Or(err, checkEachNotLost(r, v, machines))
 }
 
-// Choose returns the machines of a draft on which the command's key counts.
+// Choose returns the machines that a draft selects, limited to those that the publishing key has access to.
 func (draft Publication) Choose(r *history.Release, own teamlist.Key) ([]*history.Machine, error) {
 	machines, err := draft.Machines.ChooseTyped(r.Machines)
 	if err != nil {
@@ -139,7 +141,7 @@ func (draft Publication) Choose(r *history.Release, own teamlist.Key) ([]*histor
 	return machines, nil
 }
 
-// CheckOnly keeps a job from taking machines out of the release.
+// CheckOnly returns an error if a limited key uses --only, because a job must not take machines out of the release.
 func (draft Publication) CheckOnly(own teamlist.Key) error {
 	if !draft.Only {
 		return nil
@@ -147,7 +149,7 @@ func (draft Publication) CheckOnly(own teamlist.Key) error {
 	return history.RequireFull(own, "--only")
 }
 
-// CheckGaps returns an error if the depot lacks a version, unless a full member accepts that.
+// CheckGaps returns an error if a revision is missing from the depot, unless a full member passes --accept-gap.
 func (draft Publication) CheckGaps(r *history.Release, own teamlist.Key) error {
 	missing := r.CheckComplete()
 	if missing != nil && draft.AcceptGap {
@@ -159,7 +161,8 @@ func (draft Publication) CheckGaps(r *history.Release, own teamlist.Key) error {
 	return missing
 }
 
-// CheckMayBringBack keeps a restarted job from undoing a member's rollback.
+// CheckMayBringBack returns an error if a job publishes a version that a member rolled back. Otherwise, rerunning a CI
+// job would undo the rollback.
 func (draft Publication) CheckMayBringBack(r *history.Release, own teamlist.Key) error {
 	version := draft.Version
 	if history.IsFull(own.Signer) {
@@ -183,8 +186,8 @@ func (draft Publication) earlierPublication(r *history.Release) *history.Revisio
 	return cmp.Or(ofOtherRing, last)
 }
 
-// repeats reports whether a draft only adds missing orders to the version with its name. With rings,
-// the same work for other machines is a new publication.
+// repeats reports whether a draft merely publishes v again, so that only the missing orders need to be sent. With
+// rings, publishing the same version for other machines is a new revision instead.
 func (draft Publication) repeats(r *history.Release, v *history.Revision) bool {
 	if !r.IsComplete() || !canRepeat(r, v) {
 		return false
@@ -192,7 +195,8 @@ func (draft Publication) repeats(r *history.Release, v *history.Revision) bool {
 	return !v.Rings || ((v.Only || !draft.Only) && bytes.Equal(v.Scope, draft.Scope))
 }
 
-// checkSame returns an error unless a draft does what the version with its name does. Other machines can get another window.
+// checkSame returns an error unless a draft has the same work as v, the existing version with its name. Only the window
+// may differ, and only if the draft selects other machines.
 func (draft Publication) checkSame(v *history.Revision, work *history.Body) error {
 	digest, err := work.Digest(v)
 	same := bytes.Equal(digest, v.Digest)

@@ -8,7 +8,8 @@ import (
 	"fleet.example/fleet/core/workstation/release/history"
 )
 
-// CheckRemovable is like CheckExists, but also accepts a release whose removal is not complete, or that only machines have.
+// CheckRemovable returns an error if fleet release rm has nothing to remove. Unlike CheckExists, it accepts a release
+// whose removal is unfinished, or that the depot lost while machines still run it.
 func CheckRemovable(r *history.Release) error {
 	if removal := r.Latest(); removal != nil && (len(r.Revisions) > 1 || len(StillToRemoveFrom(r, removal)) > 0) {
 		return nil
@@ -19,7 +20,8 @@ func CheckRemovable(r *history.Release) error {
 	return r.CheckExists()
 }
 
-// StillToRemoveFrom returns the machines that have a removed release or an order for it, and no order that removes it.
+// StillToRemoveFrom returns the machines that need an order for a release's removal: they have the release or an open
+// order for it, and no removal is pending for them.
 func StillToRemoveFrom(r *history.Release, removal *history.Revision) []*history.Machine {
 	waits := func(o wire.OrderRecord) bool {
 		return history.IsOrderOf(o, r.Name) && releasestate.IsOpen(&o)

@@ -7,7 +7,8 @@ import (
 	"fleet.example/fleet/core/workstation/release/history"
 )
 
-// isLeftBehind reports whether a machine's version selected it only by its former name, without recording its ID.
+// isLeftBehind reports whether a rename dropped a machine out of its installed version. That happens if the version
+// lists the former name without the machine's ID, as older programs publish it.
 func isLeftBehind(r *history.Release, m *history.Machine, former string) bool {
 	namesFormer := func(part history.Selection) bool { return slices.Contains(part.Names, former) }
 	return slices.ContainsFunc(r.Versions(), func(v *history.Revision) bool {
@@ -16,7 +17,8 @@ func isLeftBehind(r *history.Release, m *history.Machine, former string) bool {
 	})
 }
 
-// RenameWarning explains how a machine that was just renamed can still lose a release. It returns "" if it cannot.
+// RenameWarning returns a warning if a sync could remove the release from a machine that was just renamed, and
+// otherwise "".
 func RenameWarning(r *history.Release, m *history.Machine, former string) string {
 	if isLeftBehind(r, m, former) {
 		return fmt.Sprintf("warning: %s was published for the name %s, so the next fleet release sync removes it from %s; to keep it, publish it again for the new name",

@@ -13,16 +13,17 @@ import (
 	"fleet.example/fleet/core/workstation/release/history"
 )
 
-// Repetition is what fleet does if a command line gives the latest version again.
+// Repetition is what fleet does if a user publishes the current version again, for example by rerunning a CI job.
 type Repetition struct {
 	*Delivery // for the machines that lack the version; there may be none
-	// Waiting has the machines with an open order in the version's batch. The command follows them too, or it would
-	// succeed before they have run.
+	// Waiting lists the machines that already have an open order in the version's batch. The command waits for them
+	// too, or it would report success before they have run.
 	Waiting []*history.Machine
 }
 
-// canRepeat reports whether a version keeps its number if it is published again. A version that is not good needs a new
-// number once the plane has forgotten its batch, because machines would refuse the same order IDs.
+// canRepeat reports whether publishing v again can reuse its revision, instead of storing a new one. A version that is
+// not good needs a new revision once the plane has forgotten its batch, because machines would refuse the same order
+// IDs.
 func canRepeat(r *history.Release, v *history.Revision) bool {
 	if v == r.Latest() {
 		return v.State == history.Good || v.Batch != nil
@@ -33,10 +34,12 @@ func canRepeat(r *history.Release, v *history.Revision) bool {
 	return leadsItsRing && isInForce && r.CheckAfterGaps(v) == nil
 }
 
-// PlanRepetition decides what a draft adds to a version that has the same work and for which canRepeat is true.
+// PlanRepetition returns the orders that are missing for a version that is published again. The draft must have the
+// same work as "given", and canRepeat must be true.
 func PlanRepetition(r *history.Release, given *history.Revision, draft Publication, work *history.Body, machines []*history.Machine, now time.Time) (Repetition, error) {
 	v := *given
-	// A job cannot open the version. It has the same work, and uploads the same files for these orders alone.
+	// A job cannot decrypt the stored version. Its draft has the same work, so use that instead, and the job's own
+	// files.
 	isJob := errors.Is(v.Unreadable, history.ErrNoTeamKey)
 	var err error
 	if isJob {
@@ -59,7 +62,7 @@ func PlanRepetition(r *history.Release, given *history.Revision, draft Publicati
 	repeat.TakeOptions(draft, work.Work)
 	repeat.FromDraft = isJob
 	repeat.UploadsOwnFiles = isJob
-	if len(Unfrozen(r, lacking, draft.Machines)) == 0 || !repeat.CatchesUp { // a command follows one batch
+	if len(Unfrozen(r, lacking, draft.Machines)) == 0 || !repeat.CatchesUp { // a command can wait for only one batch
 		repeat.Waiting = history.Filter(machines, func(m *history.Machine) bool {
 			return releasestate.IsOpen(m.OrderFor(&v)) && m.OrderFor(&v).Batch == v.BatchID()
 		})
@@ -67,7 +70,8 @@ func PlanRepetition(r *history.Release, given *history.Revision, draft Publicati
 	return repeat, nil
 }
 
-// WindowWarnings says if the command's --window does not reach the orders that wait already.
+// WindowWarnings warns if --window has no effect on some machines, because their orders are already waiting with
+// another window.
 func (repeat Repetition) WindowWarnings() []string {
 	v := repeat.Version
 	unchanged := history.Filter(repeat.Waiting, func(m *history.Machine) bool {

@@ -20,8 +20,8 @@ type RetryOptions struct {
 	Window   *orderspec.Window
 }
 
-// PlanRetry decides which machines a retry orders. "repeats" says for each machine of the batch whether the person wants
-// its order repeated.
+// PlanRetry returns the orders for retrying a release's batch. "repeats" has an element for each machine in the batch,
+// by ID, which says whether the user wants its order retried.
 func PlanRetry(r *history.Release, live *wire.Batch, repeats map[string]bool, opts RetryOptions, now time.Time) (*Delivery, error) {
 	mark := *live.About.Release
 	if mark.Removes() {

@@ -12,7 +12,7 @@ import (
 	"fleet.example/fleet/core/workstation/release/history"
 )
 
-// position is an alias, because MachineState embeds another type with the name Machine.
+// position lets MachineState embed releasestate.Machine, whose name would clash with the embedded history.Machine.
 type position = releasestate.Machine
 
 // MachineState is the state of one machine in one release.
@@ -25,7 +25,7 @@ type MachineState struct {
 	frozen bool
 }
 
-// Survey compares the machines with a release that has a version. It leaves out those that the release is not for.
+// Survey returns the state of each machine that the release selects. The release must have a version.
 func Survey(r *history.Release) (machines []MachineState, _ error) {
 	all := r.Candidates()
 	if err := checkReadable(all); err != nil {
@@ -64,7 +64,7 @@ func stateOf(r *history.Release, m *history.Machine, a history.Assignment) Machi
 	s := MachineState{m, versions.Of(has, m.Report.Orders), a, has, lost, r.IsFrozen(m)}
 	s.Renew = s.Renew || s.wasDeferred()
 	if s.frozen {
-		s.Lacks = s.Lacks && r.FrozenAt(m) != nil // only a replacement lacks the version at which it is frozen
+		s.Lacks = s.Lacks && r.FrozenAt(m) != nil // only a replacement machine can be missing the version that it is frozen at
 		s.Renew = false
 	}
 	installed := r.Revision(has.Number)
@@ -91,7 +91,8 @@ func (s MachineState) isUpToDate() bool {
 	return s.State == releasestate.Current || s.State == releasestate.Unhealthy
 }
 
-// checkReadable returns an error if this computer lacks the key for one of the versions.
+// checkReadable returns an error if one of the versions cannot be decrypted because this workstation does not have the
+// team key.
 func checkReadable(versions history.Candidates) error {
 	if v := history.Find(versions, func(v *history.Revision) bool { return errors.Is(v.Unreadable, history.ErrNoTeamKey) }); v != nil {
 		return v.Unreadable
@@ -99,12 +100,14 @@ func checkReadable(versions history.Candidates) error {
 	return nil
 }
 
-// wasDeferred reports whether a freeze has kept the machine out of the batch that is still trying its latest version.
+// wasDeferred reports whether the machine was frozen when its latest version was published, and so still has no order
+// in that version's unfinished rollout.
 func (s MachineState) wasDeferred() bool {
 	return s.Latest.State == history.Unproven && slices.Contains(s.Latest.Deferred, s.ID) && s.LacksVersion(s.Latest) && s.OrderFor(s.Latest) == nil
 }
 
-// current returns the version that the machine has and should have, or nil.
+// current returns the machine's installed version if that is its target, or the unproven version that it is trying.
+// Otherwise it returns nil.
 func (s MachineState) current() *history.Revision {
 	switch {
 	case s.Target != nil && s.Has.Number == s.Target.Mark().Number:

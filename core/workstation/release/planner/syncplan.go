@@ -32,7 +32,7 @@ type Cancellation struct {
 	Machine *history.Machine
 }
 
-// batchKind tells the batches of one version apart. They are submitted in this sequence.
+// batchKind distinguishes the batches that a sync can send for one version. They are submitted in this order.
 type batchKind int
 
 const (
@@ -60,7 +60,8 @@ func (d Decision) batch() batchKey {
 	return batchKey{d.Version, catchUpBatch}
 }
 
-// Sync decides for each machine of the request. With an error, the plan has what can still be done.
+// Sync plans a sync of all the request's machines. If it returns an error, the plan still holds the part that can be
+// done.
 func (p *Planner) Sync() (plan SyncPlan, _ error) {
 	r := p.r
 	batches := map[batchKey][]*history.Machine{}
@@ -80,7 +81,7 @@ func (p *Planner) Sync() (plan SyncPlan, _ error) {
 				leaving[number] = append(leaving[number], m)
 			case d.batch().kind == repairBatch && !m.Report.Rings:
 				plan.miss(m, tooold.Agent(m.DisplayName(), "for --again"))
-			case d.batch().kind == repairBatch && p.Moves[m.ID].isStranded(): // the set of an earlier version may have a retired entry
+			case d.batch().kind == repairBatch && p.Moves[m.ID].isStranded(): // the set of an earlier version may have a retired per-machine file
 				plan.miss(m, errNoCurrentEntry(r, m.DisplayName()))
 			default:
 				batches[d.batch()] = append(batches[d.batch()], m)
@@ -100,7 +101,8 @@ func (p *Planner) Sync() (plan SyncPlan, _ error) {
 	plan.Concerned = slices.DeleteFunc(machines, func(m MachineState) bool { return !p.Concerns(m.Machine) })
 	hasTarget := func(m MachineState) bool { return m.Target != nil }
 	plan.NoGood = len(plan.Concerned) > 0 && len(batches) == 0 && !slices.ContainsFunc(plan.Concerned, hasTarget)
-	// The order to forget a release has the number of the installed version, so that the machine accepts that version again.
+	// An order to leave the release carries the number of the installed version, not a new one, so that the machine can
+	// accept that version again if it rejoins.
 	for _, number := range slices.Sorted(maps.Keys(leaving)) {
 		plan.Deliveries = append(plan.Deliveries, newNotice(wire.ReleaseMark{Name: r.Name, Number: number}, "", "true", leaving[number], r.Rights.Now))
 	}
@@ -112,7 +114,8 @@ func (plan *SyncPlan) miss(m *history.Machine, why error) {
 	plan.Missed = append(plan.Missed, Miss{m.DisplayName(), DetailOf(why), wire.RefTo(m.ID, m.Name)})
 }
 
-// typedWindow returns the --window of a rollback or a retry whose orders these machines lose, so that the new orders keep it.
+// typedWindow returns the window of the orders for v that are being replaced, so that the new orders keep it. The
+// --window of a rollback or a retry is stored only in its orders, not in the version.
 func typedWindow(v *history.Revision, machines []*history.Machine) (window wire.DailyWindow) {
 	for _, m := range machines {
 		o := m.OrderFor(v)
@@ -124,7 +127,8 @@ func typedWindow(v *history.Revision, machines []*history.Machine) (window wire.
 	return window
 }
 
-// addBatches skips the versions that no member may order. It returns the error of the latest such version that machines need.
+// addBatches adds a delivery to the plan for each batch, skipping versions that cannot be installed, such as held ones.
+// If machines need such a version, it returns the error for the latest one.
 func (p *Planner) addBatches(plan *SyncPlan, batches map[batchKey][]*history.Machine) (err error) {
 	targets := map[*history.Revision]bool{}
 	for _, m := range plan.Concerned {
@@ -175,13 +179,15 @@ func (key batchKey) delivery(machines []*history.Machine, now time.Time) *Delive
 	return d
 }
 
-// TakesWindow reports whether --window applies to a batch. An urgent repair must not also hurry a version that is being tried.
+// TakesWindow reports whether the --window of a sync with --again applies to a batch. If the sync also repairs
+// machines, a window chosen for that urgent repair must not speed up the rollout of an unproven version.
 func (plan SyncPlan) TakesWindow(d *Delivery) bool {
 	repairs := slices.ContainsFunc(plan.Deliveries, func(d *Delivery) bool { return d.Repeats })
 	return d.again != nil && (!repairs || d.Continues == nil)
 }
 
-// WindowDoubts returns the doubts about the request's --window, so that a command can ask before it stores anything.
+// WindowDoubts returns the Preview.Doubts that the request's --window would cause, so that a command can ask the user
+// before it stores anything.
 func (p *Planner) WindowDoubts() []string {
 	var preview Preview
 	plan, _ := p.Sync() // the real plan reports all errors
@@ -194,7 +200,8 @@ func (p *Planner) WindowDoubts() []string {
 	return preview.Doubts
 }
 
-// ExplainRest completes the preview of a sync with the machines that get no order, and with the entries of those that have moved.
+// ExplainRest completes the preview of a sync. It adds the machines that get no order, with the reason, and names the
+// new per-machine file of each machine that has moved.
 func (p *Planner) ExplainRest(preview *Preview, plan SyncPlan) {
 	for _, v := range findUnsent(p.r, plan.Concerned) {
 		if v.Args != nil {
@@ -215,7 +222,7 @@ func (p *Planner) ExplainRest(preview *Preview, plan SyncPlan) {
 	}
 }
 
-// whySkipped returns the zero value for a machine that needs nothing.
+// whySkipped explains why a machine gets no order. It returns the zero value if the machine needs none.
 func (p *Planner) whySkipped(m MachineState) Effect {
 	switch {
 	case len(p.ordersFor(m)) > 0:
@@ -236,14 +243,14 @@ func (p *Planner) withFailed() *Planner {
 	return &other
 }
 
-// Miss is a machine that has got no order.
+// Miss is a machine that needed an order but did not get one, with the reason.
 type Miss struct {
 	Machine string           `json:"machine"`
 	Error   wire.ErrorDetail `json:"error"`
 	wire.MachineRef
 }
 
-// DetailOf returns an error in the form that JSON documents have.
+// DetailOf converts an error to the form used in JSON output.
 func DetailOf(err error) wire.ErrorDetail {
 	f := fault.Of(err)
 	return wire.ErrorDetail{Code: f.Code, Message: f.Msg, Hint: f.Hint}

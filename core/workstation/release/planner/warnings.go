@@ -14,7 +14,8 @@ import (
 	"fleet.example/fleet/core/workstation/release/history"
 )
 
-// WindowNotes warns if machines could install work at a time of day that the person seems to avoid.
+// WindowNotes warns if work without --window could be installed at a time of day that the user seems to want to avoid:
+// the command has --not-before, or the previous version had a window.
 func WindowNotes(r *history.Release, work orderspec.Work, machines []*history.Machine) (notes []string) {
 	if !work.Window.IsZero() {
 		return nil
@@ -48,12 +49,14 @@ func DowngradeNotes(r *history.Release, p *Preview) (notes []string) {
 	return notes
 }
 
-// OlderProgramsNote returns the note for a team's first use of a feature that older command lines get wrong.
+// OlderProgramsNote returns the note that fleet prints when a release first uses a feature that older versions of fleet
+// handle incorrectly. "mistake" says what they do.
 func OlderProgramsNote(mistake string) string {
 	return "fleet up to 0.1.0-2108 " + mistake + "; make sure that all colleagues and jobs use a newer fleet"
 }
 
-// SelectorNotes returns OlderProgramsNote if a new revision is the first of its release that tests a label without a value.
+// SelectorNotes returns an OlderProgramsNote if a new revision is the first in its release whose selector has a label
+// without a value, such as -l gpu.
 func SelectorNotes(r *history.Release, v *history.Revision) []string {
 	mayHaveOne := func(v *history.Revision) bool {
 		return v.Content == nil || slices.ContainsFunc(v.Selection().Parts(), func(part history.Selection) bool {
@@ -71,7 +74,8 @@ var (
 	bareKey   = regexp.MustCompile(`(^|,)[^=,]+(,|$)`)
 )
 
-// LabelEntryNotes returns OlderProgramsNote if these names of entries have the first label of a release.
+// LabelEntryNotes returns an OlderProgramsNote if "names" includes a per-machine file named after a label, and the
+// release has had none before.
 func LabelEntryNotes(r *history.Release, sets Sets, names []string) []string {
 	mayHaveOne := func(v *history.Revision) bool {
 		if v.Entries != v.Number {
