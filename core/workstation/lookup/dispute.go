@@ -10,13 +10,16 @@ import (
 	"fleet.example/fleet/core/workstation/localstate"
 )
 
-// A link keeps the name that its machine had, so that a plane cannot lead a command elsewhere. After somebody else has
-// renamed machines, a name can therefore mean one machine in a link and another one at the plane.
+// A link stores the name that its machine had when it was linked, so that a compromised plane cannot redirect a command
+// to another machine. But after a colleague renames machines, a name such as db-1 can mean one machine in the link and
+// another at the plane. That is a dispute.
 //
-// Invariant: fleet uses no name that it knows to be disputed. A command that talks to the plane compares the two, and
-// records a dispute. A command that needs only SSH asks the plane only about a recorded dispute. An ID always works.
+// The invariant: fleet never uses a name that it knows to be disputed. A command that contacts the plane anyway
+// compares the two, and records any dispute. A command that needs only SSH asks the plane only if a dispute is
+// recorded. An ID always works.
 
-// CheckPlaneName returns an error if the plane has found m by its name, and a link uses that name for another machine.
+// CheckPlaneName returns an error if the plane resolved "word" to m by name, but a link uses that name for another
+// machine.
 func CheckPlaneName(ctx context.Context, p *localstate.Plane, client *planeclient.Client, word string, m wire.Machine) error {
 	if m.Name != word {
 		return nil
@@ -28,8 +31,8 @@ func CheckPlaneName(ctx context.Context, p *localstate.Plane, client *planeclien
 	return compare(ctx, p, client, l, m.ID)
 }
 
-// CheckLinkName returns an error if the plane uses a link's name for another machine. If the plane does not say, a
-// recorded dispute counts.
+// CheckLinkName returns an error if the plane uses a link's name for another machine. If the plane gives no clear
+// answer, for example because it is down, a previously recorded dispute still stands. Otherwise that record is cleared.
 func CheckLinkName(ctx context.Context, p *localstate.Plane, client *planeclient.Client, l localstate.Link) error {
 	m, err := AtPlane(ctx, client, l.Name, true)
 	settled := err == nil || fault.Of(err).Exit == fault.NotFound || fault.Of(err).Code == "ambiguous"
@@ -48,8 +51,8 @@ func CheckLinkName(ctx context.Context, p *localstate.Plane, client *planeclient
 	return disputed(p, l.Name, d)
 }
 
-// compare records a dispute and returns it as an error, unless the plane's machine with the link's name is the linked
-// one, or the linked one is deleted.
+// compare checks a link against atPlane, the ID of the machine that has the link's name at the plane. If they differ
+// and the linked machine still exists, it records the dispute and returns it as an error.
 func compare(ctx context.Context, p *localstate.Plane, client *planeclient.Client, l localstate.Link, atPlane string) error {
 	if atPlane == l.Machine {
 		return nil
@@ -63,7 +66,7 @@ func compare(ctx context.Context, p *localstate.Plane, client *planeclient.Clien
 }
 
 func recordedDispute(p *localstate.Plane, l localstate.Link) (localstate.Dispute, bool) {
-	all, _ := p.Links().Disputes() // a damaged file must not keep a person from the machines
+	all, _ := p.Links().Disputes() // a damaged file must not keep a user from the machines
 	d := all[l.Name]
 	return d, d.Linked == l.Machine
 }

@@ -11,10 +11,11 @@ import (
 	"fleet.example/fleet/core/workstation/localstate"
 )
 
-// A stolen plane must not choose who gets a secret (R48). A command that changes something therefore leaves out a machine
-// whose signed labels differ from the plane's in a key that the selector uses.
+// A machine's labels are stored twice: at the plane, and signed in the team directory. A compromised plane must not be
+// able to choose which machines get a command or a secret (R48). So a command that makes changes skips any machine
+// whose two copies differ in a label that the selector uses.
 
-// MatchLabels returns the function that applies a label selector.
+// MatchLabels parses a label selector, and returns a function that tests labels against it.
 func MatchLabels(selector string) (func(labels map[string]string) bool, error) {
 	s, err := wire.ParseLabelSelector(selector)
 	return s.Match, err
@@ -42,8 +43,9 @@ func labelWord(labels map[string]string, key string) string {
 	return "no label " + key
 }
 
-// CheckedPlaces returns the machines that a filter selects by the plane's labels or by their signed ones. leftOut has an
-// error for each of them about which the two disagree.
+// CheckedPlaces returns the machines that match a filter by either copy of their labels, the plane's or the signed one.
+// If the copies differ in a label that the selector uses, leftOut holds an error under that machine's ID, and the
+// caller must skip it.
 func CheckedPlaces(ctx context.Context, p *localstate.Plane, client *planeclient.Client, f wire.MachineFilter) (list []wire.MachinePlace, leftOut map[string]error, err error) {
 	signed, err := p.Entries().SignedLabels()
 	if err != nil {
@@ -67,7 +69,8 @@ func CheckedPlaces(ctx context.Context, p *localstate.Plane, client *planeclient
 	return comparePlaces(ctx, client, f, selector, signed)
 }
 
-// hasAllSigned reports whether a list has every machine of the plane whose signed labels match.
+// hasAllSigned reports whether "list" includes every machine whose signed labels match the selector, apart from those
+// that the plane no longer has. If not, the plane's labels are hiding a machine.
 func hasAllSigned(ctx context.Context, client *planeclient.Client, list []wire.MachinePlace, selector wire.LabelSelector, signed map[string]map[string]string) bool {
 	listed := make(map[string]bool, len(list))
 	for _, m := range list {
@@ -94,7 +97,7 @@ func comparePlaces(ctx context.Context, client *planeclient.Client, f wire.Machi
 		if len(list) == maxChecked {
 			return fault.Usagef("the selector matches more than %d machines", maxChecked)
 		}
-		place := wire.MachinePlace{Name: strings.Clone(m.Name), ID: strings.Clone(m.ID)} // they must not keep the whole row in memory
+		place := wire.MachinePlace{Name: strings.Clone(m.Name), ID: strings.Clone(m.ID)} // clone, so that the strings do not keep the whole row in memory
 		list = append(list, place)
 		if err := dispute(selector, m, own); err != nil {
 			leftOut[place.ID] = err
@@ -107,8 +110,8 @@ func comparePlaces(ctx context.Context, client *planeclient.Client, f wire.Machi
 // maxChecked limits the result of CheckedPlaces.
 const maxChecked = 1 << 20
 
-// LeaveOutUnmatched sets Machine.LeftOut if a machine has signed labels that the selector does not match. It is for
-// machines that the plane has selected earlier.
+// LeaveOutUnmatched sets Machine.LeftOut on each machine whose signed labels do not match the selector. Use it for
+// machines that the plane selected earlier, without the check in CheckedPlaces.
 func LeaveOutUnmatched(p *localstate.Plane, text string, machines []*Machine) error {
 	signed, err := p.Entries().SignedLabels()
 	if err != nil || len(signed) == 0 {

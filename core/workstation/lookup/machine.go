@@ -13,7 +13,7 @@ import (
 // Machine is one of the machines on which a command runs.
 type Machine struct {
 	ID, Name string
-	// Link holds the SSH destination. It is nil if there is no link on this computer.
+	// Link holds the SSH destination. It is nil if there is no link on this workstation.
 	Link *localstate.Link
 	// LeftOut, if set, says why the command must do nothing on the machine. The machine counts as failed.
 	LeftOut error
@@ -27,7 +27,7 @@ func (m Machine) Label() string {
 	return printable.Line(m.Name)
 }
 
-// About is phrase.About for this machine.
+// About adds this machine's ID and name to a JSON document. See phrase.About.
 func (m Machine) About(doc any) any { return phrase.About(m.ID, m.Name, doc) }
 
 // IDs returns the IDs of the machines.
@@ -39,7 +39,7 @@ func IDs(machines []Machine) []string {
 	return ids
 }
 
-// WithLinks returns the machines together with the links that this computer has for them.
+// WithLinks returns the machines together with the links that this workstation has for them.
 func WithLinks(p *localstate.Plane, rows []wire.MachinePlace) ([]Machine, error) {
 	links, err := p.Links().All()
 	if err != nil {

@@ -26,12 +26,13 @@ func CheckWord(word string) error {
 	return nil
 }
 
-// ErrRetired is the cause of AtPlane's error for the name of a deleted or renamed machine. Such a name is never a prefix.
+// ErrRetired is the cause of AtPlane's error if the name belonged to a machine that was deleted or renamed. Such a name
+// is never treated as a prefix, so after web-1 is deleted, "web-1" cannot select another machine.
 var ErrRetired = errors.New("the name is retired")
 
 type exactKey struct{}
 
-// Exactly returns a context in which no lookup accepts a prefix.
+// Exactly returns a context in which lookups require a machine's full name or ID, and do not accept a prefix.
 func Exactly(ctx context.Context) context.Context { return context.WithValue(ctx, exactKey{}, true) }
 
 // IsExact reports whether ctx comes from Exactly.
@@ -104,7 +105,8 @@ func DidYouMean(word string, names []string, then string) string {
 	return strings.TrimSpace("did you mean " + strings.Join(similar, " or ") + "?\n" + then)
 }
 
-// standsFor reports whether a word names a machine. The plane matches every prefix, so its answer is not enough.
+// standsFor reports whether a word is a machine's name or ID or, unless "exact" is set, an accepted abbreviation. The
+// plane returns all prefix matches, which is more than fleet accepts.
 func standsFor(word string, m wire.Machine, exact bool) bool {
 	if exact {
 		return m.ID == word || m.Name == word

@@ -11,7 +11,8 @@ import (
 	"fleet.example/fleet/core/workstation/release/planner"
 )
 
-// planAbort plans a rollback with the method planner.Aborts.
+// planAbort plans a rollback that stops the bad version's rollout, and sends orders only to the machines that may have
+// started it. More machines can start before the plan is applied, so it checks again after stopping the rollout.
 func (b *Book) planAbort(ctx context.Context, r *history.Release, rollback planner.Rollback, window orderspec.Window) (*Plan, error) {
 	planned := planner.ToRollBack(r, rollback)
 	orders, err := b.planReturnOf(ctx, r, rollback, window, planned)
@@ -41,7 +42,7 @@ func (b *Book) planAbort(ctx context.Context, r *history.Release, rollback plann
 	return plan, nil
 }
 
-// planAbortAndReturn ends the bad version as planAbort does, but spares no machine.
+// planAbortAndReturn stops the bad version's rollout as planAbort does, but sends orders to all the selected machines.
 func (b *Book) planAbortAndReturn(ctx context.Context, r *history.Release, rollback planner.Rollback, window orderspec.Window) (*Plan, error) {
 	plan, err := b.planReturn(ctx, r, rollback, window)
 	if err != nil {
@@ -65,7 +66,8 @@ func (b *Book) planReturnOf(ctx context.Context, r *history.Release, rollback pl
 	return b.planReturn(ctx, r, rollback.LimitedTo(r, machines), window)
 }
 
-// stopRollout makes sure that no further machine of a rollback begins the bad version.
+// stopRollout keeps the rollback's machines from starting the bad version, by cancelling their waiting orders. If the
+// rollback covers the whole ring, it first ends the version and its batch.
 func (b *Book) stopRollout(ctx context.Context, r *history.Release, rollback planner.Rollback) error {
 	bad := rollback.From
 	if verdict, ends := rollback.EndsVersion(r); ends {

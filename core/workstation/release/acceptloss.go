@@ -12,17 +12,20 @@ import (
 	"fleet.example/fleet/core/workstation/release/storage"
 )
 
-// A full member ends a gap with an index that leaves the lost revisions out. The index has the present time as its number, so
-// it also covers the revisions that only a colleague or a sleeping machine has seen. The release then goes on from what the
-// depot has. A machine keeps a lost version or entry until it gets a later one (keptloss.go).
+// This file lets a full member accept that the depot has lost revisions, for example after a restore. The member signs
+// an index that omits them. Its number is the current time, so it also covers lost revisions that only a colleague or
+// an offline machine has seen. The release then continues from what the depot has, and a machine keeps a lost version
+// or per-machine file until it gets a later one (planner/keptloss.go).
 //
-// A team that is not upgraded can have programs that read no index. Only fleet run --accept-gap ends its gaps.
+// A team that is not upgraded may use programs that ignore indexes, so it can close a gap only with fleet run
+// --accept-gap.
 
 const forgottenNote = "fleet will discard the lost changes, including any that only an absent machine knows about.\n" +
 	"  Repeat the ones that you still want: versions, new per-machine files, and fleet release back, promote or rm."
 
-// AcceptLoss prints the revisions that the depot has lost since a backup, and records that the releases continue without
-// them. It leaves no order. A gap from before the backup stays open, because the restore does not explain it.
+// AcceptLoss prints the revisions that the depot lost when it was restored from a backup, and records that the releases
+// continue without them. It creates no orders. A gap from before the backup stays open, because the restore does not
+// explain it.
 func (b *Book) AcceptLoss(ctx context.Context, backupAt time.Time) error {
 	accepted := false
 	for _, r := range b.releases {
@@ -42,7 +45,7 @@ func (b *Book) AcceptLoss(ctx context.Context, backupAt time.Time) error {
 	return nil
 }
 
-// acceptGap closes all gaps of a release. It writes an index even if this computer sees no gap, because a job may know a
+// acceptGap closes all gaps of a release. It writes an index even if this workstation sees no gap, because a job may know a
 // lost revision that nobody else has seen.
 func (b *Book) acceptGap(ctx context.Context, r *history.Release) error {
 	if !r.HasRings {
@@ -60,7 +63,7 @@ func (b *Book) acceptGap(ctx context.Context, r *history.Release) error {
 
 // acceptLoss closes the gaps whose numbers are at least "from".
 func (b *Book) acceptLoss(ctx context.Context, r *history.Release, from int64) error {
-	if err := cmp.Or(b.shelf.RequireFull(r, "--accept-gap"), b.shelf.CheckMaySeal(ctx)); err != nil { // an old list also explains a gap
+	if err := cmp.Or(b.shelf.RequireFull(r, "--accept-gap"), b.shelf.CheckMaySeal(ctx)); err != nil { // an outdated member list can also cause a gap
 		return err
 	}
 	for _, line := range r.DescribeLoss(from) {

@@ -12,7 +12,7 @@ import (
 	"fleet.example/fleet/core/workstation/release/planner"
 )
 
-// prepareAgain limits a Sync to the machines of --again, and first gives them their new entries.
+// prepareAgain restricts a Sync to the machines of --again. With --each, it also stores their new per-machine files.
 func (b *Book) prepareAgain(ctx context.Context, r *history.Release, opts *Sync) error {
 	machines, err := planner.ChooseAgain(r, *opts.Again, opts.Each != "")
 	if err != nil {
@@ -38,7 +38,8 @@ func (b *Book) prepareAgain(ctx context.Context, r *history.Release, opts *Sync)
 	return nil
 }
 
-// replaceEntries stores new entries for these machines. They form a revision, so that fleet notices if the depot hides them.
+// replaceEntries stores new per-machine files for these machines. It stores them as a revision, so that fleet sees a
+// gap if the depot later hides them.
 func (b *Book) replaceEntries(ctx context.Context, r *history.Release, machines []planner.MachineState, opts Sync) error {
 	sets := b.sender.setsOf(ctx, r)
 	archives := map[string][]byte{}
@@ -57,7 +58,7 @@ func (b *Book) replaceEntries(ctx context.Context, r *history.Release, machines 
 		}
 		if changes.Replaces(r, sets, m, planner.NamedEntry{Name: name, Archive: archives[name]}) {
 			changed = append(changed, m.Name)
-		} else { // it still goes into the revision, because the machine may have another entry than the depot
+		} else { // store it anyway, because the machine's file may differ from the depot's
 			same = append(same, m.Name)
 		}
 	}
@@ -81,7 +82,7 @@ func (b *Book) replaceEntries(ctx context.Context, r *history.Release, machines 
 	return nil
 }
 
-// storeNewEntries adds a revision that only replaces entries. A dry run stores nothing.
+// storeNewEntries adds a revision that only replaces per-machine files. A dry run adds it in memory only.
 func (b *Book) storeNewEntries(ctx context.Context, r *history.Release, content planner.Replacement) error {
 	revision, err := b.sender.newVersion(ctx, r, content.Like.Version, content.Body())
 	if err != nil {

@@ -9,7 +9,8 @@ import (
 	"fleet.example/fleet/core/workstation/release/planner"
 )
 
-// PlanBack plans a result of planner.ChooseRollback. A typed window counts only for the first orders.
+// PlanBack plans a rollback from planner.ChooseRollback. The user's --window applies only to the orders sent now, and
+// is not stored for machines that catch up later.
 func (b *Book) PlanBack(ctx context.Context, r *history.Release, rollback planner.Rollback, window orderspec.Window) (plan *Plan, err error) {
 	if err := b.beginBack(r); err != nil {
 		return nil, err
@@ -53,7 +54,8 @@ func (b *Book) planReturn(ctx context.Context, r *history.Release, rollback plan
 	return plan, nil
 }
 
-// PlanNewWindow plans a result of planner.PendingRollback. Its orders replace those that wait.
+// PlanNewWindow plans to send an unfinished rollback again with another window. d comes from planner.PendingRollback,
+// and its orders replace the waiting ones.
 func (b *Book) PlanNewWindow(ctx context.Context, r *history.Release, d *planner.Delivery, window orderspec.Window) (*Plan, error) {
 	if err := cmp.Or(b.beginBack(r), b.sender.chooseWindow(r, d, window)); err != nil {
 		return nil, err

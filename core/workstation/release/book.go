@@ -13,19 +13,19 @@ import (
 	"fleet.example/fleet/core/workstation/release/storage"
 )
 
-// Book is what the depot and the plane say about a team's releases, at the start of one command. Its methods let a
-// Release decide, and then sign and send. It is not safe for concurrent use.
+// Book is a snapshot of a team's releases, read from the depot and the plane when a command starts. Its methods ask
+// package planner what to do, and then sign and send the result. It is not safe for concurrent use.
 type Book struct {
 	client   *batch.Client
 	shelf    *storage.Shelf
 	sender   *sender
-	releases []*history.Release // in the sequence in which they were first made
-	named    bool               // the caller has named them
+	releases []*history.Release // the oldest release first
+	named    bool               // the caller asked for these releases by name
 	usage    *depot.Usage       // see depotUsage
 	assumed  *wire.LabelRequest // see AssumeLabels
 }
 
-// checkSetUp returns an error unless the person has what releases need.
+// checkSetUp returns an error unless the user has a team and a depot that support releases.
 func checkSetUp(client *batch.Client) error {
 	switch team := client.Plane.Team(); {
 	case team == nil:
@@ -43,7 +43,8 @@ func Open(ctx context.Context, client *batch.Client, names ...string) (*Book, er
 	return open(ctx, client, (*storage.Shelf).Read, names)
 }
 
-// OpenToList is like Open, but stays fast if nobody prunes a release. The caller must not sign or store anything.
+// OpenToList is like Open, but stays fast for a release with many unpruned revisions, because it may skip old ones. The
+// caller must therefore not sign or store anything.
 func OpenToList(ctx context.Context, client *batch.Client, names ...string) (*Book, error) {
 	return open(ctx, client, (*storage.Shelf).ReadForListing, names)
 }
@@ -63,7 +64,8 @@ func open(ctx context.Context, client *batch.Client, read reader, names []string
 	return openOn(ctx, storage.NewShelf(client), read, names)
 }
 
-// reopen reads one release again. It asks the plane and lists the depot as Open does, but has the documents in memory.
+// reopen reads one release again. It asks the plane and lists the depot as Open does, but reuses the documents that b
+// has already verified.
 func (b *Book) reopen(ctx context.Context, name string) (*Book, error) {
 	s := storage.NewShelf(b.client)
 	s.Memory = b.shelf.Memory
@@ -80,7 +82,7 @@ func openOn(ctx context.Context, s *storage.Shelf, read reader, names []string) 
 	return &Book{client: client, shelf: s, sender: newSender(client, s), releases: releases, named: len(names) > 0}, nil
 }
 
-// OpenIfAny is like Open, but returns nil if the person has no releases. It then asks the plane nothing.
+// OpenIfAny is like Open, but returns nil, without contacting the plane, if the user has no releases.
 func OpenIfAny(ctx context.Context, client *batch.Client) (*Book, error) {
 	if !mayHaveReleases(ctx, client) {
 		return nil, nil
@@ -99,7 +101,8 @@ func mayHaveReleases(ctx context.Context, client *batch.Client) bool {
 	return len(items) > 0
 }
 
-// depotUsage asks the depot once for all releases. It asks again while the depot is crowded, because pruning can end that.
+// depotUsage returns how full the depot is, and caches the result for the other releases. It does not reuse a result
+// that says the depot is crowded, because pruning one release may have freed enough space.
 func (b *Book) depotUsage(ctx context.Context) *depot.Usage {
 	if b.usage == nil || b.usage.IsCrowded() || slices.ContainsFunc(b.usage.Shares, depot.Share.IsCrowded) {
 		b.usage = b.client.DepotUsage(ctx)

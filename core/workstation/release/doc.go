@@ -1,12 +1,12 @@
-// Package release keeps a team's releases in its depot, and leaves the orders that machines lack.
+// Package release keeps a team's releases in its depot, and creates the orders that machines need.
 //
 // # Parts
 //
 // A command goes through three steps, and each step is a package:
 //
-//	storage  reads the documents and the plane's report; it has the format
-//	history  judges versions and keys from that data; it has the terms, and the table of states
-//	planner  decides what each machine gets; it has the table of rules
+//	storage  reads the documents and the plane's report; it documents the format
+//	history  judges versions and keys from that data; it defines the terms and the states
+//	planner  decides what each machine gets; it documents the rules
 //
 // This package connects them, and has no rule of its own. It checks the planner's orders, and returns a Plan that accounts for
 // each machine. A dry run ends there. Applying the plan signs, stores and submits (send.go, newversion.go, syncrun.go).
@@ -17,15 +17,15 @@
 //
 //  1. A document whose signer never had the right to write it is not read: see history.Rights. A member signs orders only
 //     for work that its author could still sign: see history.Release.CheckNotHeld.
-//  2. Only the team's signed entries choose machines and entries. The plane says who has which version. If it lies, a
+//  2. Only signed names and labels choose machines and their files. The plane says who has which version. If it lies, a
 //     machine gets no order, or one that it has run already or refuses.
 //  3. A machine should have the latest good version that selects it (history/rings.go). Only results that machines have signed make
 //     a version good. Only such results or a member's signature end that. Any other doubt makes the version Undecided,
 //     and an undecided or held version hides the earlier ones.
 //  4. The depot cannot go back unnoticed. fleet reads the plane first and the depot second, and a publisher writes in the
-//     opposite sequence. A later number at the plane, on a machine or on this computer therefore means a lost document.
+//     opposite order. A later number at the plane, on a machine or on this workstation therefore means a lost document.
 //     Each revision names its predecessor, so a lost document in the middle shows too (history/lost.go). Only a full member
 //     ends a gap (acceptloss.go).
-//  5. A version's document is written after its files and entries. An index is written before a document is removed.
-//  6. A machine never returns to an earlier entry (planner/entrychoice.go). The machine enforces that too.
+//  5. A version's document is written after its files and per-machine files. An index is written before a document is removed.
+//  6. A machine never returns to an older per-machine file (planner/entrychoice.go). The machine enforces that too.
 package release

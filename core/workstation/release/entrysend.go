@@ -16,7 +16,8 @@ import (
 	"fleet.example/fleet/core/workstation/release/planner"
 )
 
-// eachSource returns the entries for the orders of a version that has entries. It notes each choice in the machine's basis, if any.
+// eachSource returns the function that supplies each machine's encrypted per-machine file for v, which must have such
+// files. If a machine has an element in "bases", the function records there which file it chose.
 func (s *sender) eachSource(ctx context.Context, r *history.Release, v *history.Revision, bases map[string]*wire.OrderBasis) batch.EachSource {
 	byName := map[string]*history.Machine{}
 	for _, m := range r.Machines {
@@ -76,12 +77,13 @@ func (s storedSets) SealedFor(source *history.Revision, m *history.Machine) (fun
 		return nil, err
 	}
 	to := batch.EachReceiver{OneTime: oneTime.Address}
-	to.Address, _ = order.ParseAddress(m.Address) // nothing is sealed for a missing address
+	to.Address, _ = order.ParseAddress(m.Address) // if the key is unknown, no copy matches
 	set := s.sender.entriesOf(s.release, source)
 	return func(name string) bool { return set.IsSealedFor(to, name) }, set.ReadCopies(s.ctx)
 }
 
-// addEntries adds the entries of a directory that a version lacks. It returns an error if a machine has another entry.
+// addEntries adds the files from an --each directory that a version does not have yet. It returns an error if the
+// directory would change a machine's existing file.
 func (s *sender) addEntries(ctx context.Context, r *history.Release, v *history.Revision, dir batch.EachDir) error {
 	set := s.entriesOf(r, v)
 	others, err := set.AddMissing(ctx, dir)
@@ -99,7 +101,7 @@ func (s *sender) addEntries(ctx context.Context, r *history.Release, v *history.
 	return nil
 }
 
-// storeEntries writes the new entries and copies of all sets of a release.
+// storeEntries uploads the new per-machine files and copies in all of a release's sets.
 func (s *sender) storeEntries(ctx context.Context, r *history.Release) error {
 	for _, set := range s.sets[r] {
 		if err := set.Store(ctx); err != nil {
@@ -109,7 +111,8 @@ func (s *sender) storeEntries(ctx context.Context, r *history.Release) error {
 	return nil
 }
 
-// sealForJobs makes sure that a job's next version reaches the machines with their entries.
+// sealForJobs encrypts each machine's per-machine file for that machine in advance. A job cannot do that itself, so
+// without these copies its next version would skip the machines.
 func (s *sender) sealForJobs(ctx context.Context, r *history.Release, machines []planner.MachineState) error {
 	for _, next := range planner.NextVersionsOfJobs(r) {
 		if err := s.sealFor(ctx, s.eachSource(ctx, r, next, nil), machines); err != nil {
@@ -119,8 +122,8 @@ func (s *sender) sealForJobs(ctx context.Context, r *history.Release, machines [
 	return s.storeEntries(ctx, r)
 }
 
-// sealFor seals each machine's entry for that machine, so that a job can pass it on. It skips machines that may not get an
-// entry.
+// sealFor makes an encrypted copy of each machine's per-machine file. It skips machines that have no file or may not
+// get one, and those whose encryption key is unknown.
 func (s *sender) sealFor(ctx context.Context, source batch.EachSource, machines []planner.MachineState) error {
 	p := s.shelf.Client.Plane
 	for _, m := range machines {

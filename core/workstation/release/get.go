@@ -24,8 +24,8 @@ import (
 	"fleet.example/fleet/core/workstation/release/planner"
 )
 
-// Get writes the scripts and files of a version into a new or empty directory, and its entries if withEntries is set.
-// Without a name, it takes the latest good version. It runs nothing, so it also writes a version that is held.
+// Get writes a version's scripts and files into a new or empty directory, and its per-machine files too if withEntries
+// is set. If "version" is empty, it takes the latest good one. It runs nothing, so it also works for a held version.
 func (b *Book) Get(ctx context.Context, r *history.Release, version, dir string, withEntries bool) (wire.ReleaseMark, error) {
 	if err := b.shelf.RequireFull(r, "fleet release get"); err != nil {
 		return wire.ReleaseMark{}, err
@@ -82,7 +82,8 @@ func fillDirectory(dir string, fill func(scratch string) error) error {
 	return err
 }
 
-// writeScripts names each script for its flag, because the author chooses the scripts' own names.
+// writeScripts writes the command and the scripts under fixed names, such as "verify". It does not use the scripts' own
+// names, because the version's author controls those.
 func writeScripts(work orderspec.Work, dir string) error {
 	texts := map[string][]byte{"command": []byte(quoteCommand(work) + "\n"), "script": work.Script}
 	if p := work.Phases; p != nil && p.Verify != nil {
@@ -113,7 +114,8 @@ func (b *Book) writeFiles(ctx context.Context, v *history.Revision, dir string) 
 	return localstate.DepotFault(err)
 }
 
-// writeEntries writes the entry that each machine gets with a version, in the form that --each reads.
+// writeEntries writes the per-machine files that machines get with a version to dir/each, in the layout that --each
+// reads.
 func (b *Book) writeEntries(ctx context.Context, r *history.Release, v *history.Revision, dir string) error {
 	own := b.sender.entriesOf(r, v)
 	if err := cmp.Or(r.CheckEntries(v), own.ReadEntries(ctx), os.Mkdir(filepath.Join(dir, "each"), 0o700)); err != nil {

@@ -112,7 +112,8 @@ func (b *Book) adoptVerdict(ctx context.Context, r *history.Release, v *history.
 	return nil
 }
 
-// adoptDocument signs the document that the person was shown, and removes the former signatures.
+// adoptDocument signs a revision again with the caller as its author, and removes the documents with the former
+// signatures.
 func (b *Book) adoptDocument(ctx context.Context, r *history.Release, v *history.Revision) error {
 	former := r.ObjectsOf(history.KindVersion, v.Number)
 	doc := r.DocumentToAdopt(v)
@@ -144,8 +145,9 @@ func (b *Book) adoptEntries(ctx context.Context, r *history.Release, v *history.
 	return nil
 }
 
-// SignCancel records that the version or promotion with this batch is not good. "cancelled" says that the command has
-// cancelled the batch. Otherwise it only decides about an undecided version. It reports whether the version is cancelled now.
+// SignCancel stores a "cancelled" verdict for the version or promotion that this batch publishes, and reports whether
+// that version is now cancelled. "cancelled" says whether this command just cancelled the batch. If it did not,
+// SignCancel acts only on an undecided version.
 func (b *Book) SignCancel(ctx context.Context, live *wire.Batch, cancelled bool) (bool, error) {
 	r := b.Release(live.About.Release.Name)
 	v := history.Find(r.Versions(), func(v *history.Revision) bool { return v.BatchID() == live.ID && v.Submitter == live.Submitter })

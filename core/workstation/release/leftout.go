@@ -20,8 +20,9 @@ const maxLeftOut = 100_000
 
 var errTooMany = errors.New("too many machines are left out")
 
-// NoteLeftOut warns about machines that match a selection at the plane, but not by the team's signed names and labels. It
-// ignores errors. It asks the plane while meanwhile() runs, which must not change the machines.
+// NoteLeftOut warns about machines that a release skips because they match the selection only by the plane's names and
+// labels, not by the signed ones. It ignores errors. To save time, it asks the plane while meanwhile() runs, so
+// meanwhile() must not change the machines.
 func (b *Book) NoteLeftOut(ctx context.Context, name string, s history.Selection, meanwhile func()) {
 	var names []string
 	var asking sync.WaitGroup
@@ -31,7 +32,7 @@ func (b *Book) NoteLeftOut(ctx context.Context, name string, s history.Selection
 	b.warnLeftOut(name, names)
 }
 
-// findLeftOut is safe for concurrent use.
+// findLeftOut returns the names of the machines that NoteLeftOut warns about. It is safe for concurrent use.
 func (b *Book) findLeftOut(ctx context.Context, name string, s history.Selection) []string {
 	machines := b.Release(name).Machines
 	chosen, _ := s.Choose(machines)
@@ -61,7 +62,8 @@ func (b *Book) warnLeftOut(name string, names []string) {
 	}
 }
 
-// NoteLeftOutOfRings is NoteLeftOut for the rings of the listed releases. It asks the plane about them at the same time.
+// NoteLeftOutOfRings is NoteLeftOut for every ring of the listed releases. It sends the requests to the plane
+// concurrently.
 func (b *Book) NoteLeftOutOfRings(ctx context.Context, list []planner.Summary) {
 	var questions errgroup.Group
 	questions.SetLimit(storage.QuestionsAtOnce)

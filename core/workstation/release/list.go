@@ -9,7 +9,7 @@ import (
 	"fleet.example/fleet/core/workstation/release/planner"
 )
 
-// ListIfAny is Book.Diagnose for all releases. It returns nothing if the person has no releases or may not read them.
+// ListIfAny is Book.Diagnose for all releases. It returns nothing if the user has no releases or may not read them.
 func ListIfAny(ctx context.Context, client *batch.Client) (list []planner.Summary, err error) {
 	if !mayHaveReleases(ctx, client) {
 		return nil, nil
@@ -43,7 +43,8 @@ func (b *Book) List() ([]planner.Summary, error) {
 	return list, nil
 }
 
-// Diagnose is like List, and also finds the obstacles of machines. For that, it may read their entries from the depot.
+// Diagnose is like List, but also finds out why a sync would not help a machine. That may require downloading
+// per-machine files.
 func (b *Book) Diagnose(ctx context.Context) ([]planner.Summary, error) {
 	list, err := b.List()
 	for i := range list {

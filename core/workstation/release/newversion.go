@@ -18,7 +18,7 @@ import (
 	"fleet.example/fleet/core/workstation/release/storage"
 )
 
-// newVersion returns a version that the depot does not have yet.
+// newVersion returns a new revision of the release with this work. It stores nothing.
 func (s *sender) newVersion(ctx context.Context, r *history.Release, name string, work *history.Body) (*history.Revision, error) {
 	own, err := s.shelf.OwnKey(r)
 	if err != nil {
@@ -56,7 +56,8 @@ func (s *sender) planRevision(ctx context.Context, r *history.Release, d *planne
 	return plan, nil
 }
 
-// publish stores nothing if no machine can get an order.
+// publish uploads a new revision's files, stores its document, and submits its batch, in that order. If the revision
+// needs a batch and no machine can get an order, it stores nothing.
 func (s *sender) publish(ctx context.Context, r *history.Release, ready *prepared) (Sent, error) {
 	v := ready.Version
 	orders := 0
@@ -74,7 +75,7 @@ func (s *sender) publish(ctx context.Context, r *history.Release, ready *prepare
 		s.dropRefused(ctx, r, v, err)
 		return Sent{}, fmt.Errorf("%w; nothing was published", err)
 	}
-	if err := s.withSpace(ctx, r, v, func() error { return s.storeDocument(ctx, r, v) }); err != nil { // the depot may have stored it all the same
+	if err := s.withSpace(ctx, r, v, func() error { return s.storeDocument(ctx, r, v) }); err != nil { // the depot may have stored it despite the error
 		s.dropRefused(ctx, r, v, err)
 		return Sent{}, fmt.Errorf("%w; no orders were submitted, so repeat the command", err)
 	}
@@ -85,8 +86,8 @@ func (s *sender) publish(ctx context.Context, r *history.Release, ready *prepare
 	return sent, err
 }
 
-// storeParts uploads the files, entries and patch of a new revision, and completes its document. "ready" is nil for a
-// revision that only replaces entries.
+// storeParts uploads a new revision's files, per-machine files and patches, and then fills in the digests and the
+// encrypted body of its document. "ready" is nil for a revision that only replaces per-machine files.
 func (s *sender) storeParts(ctx context.Context, r *history.Release, v *history.Revision, ready *prepared) (err error) {
 	if v.Files == v.Number {
 		upload := func() error { return s.storeFiles(ctx, r, v, &ready.request.Jobs[0]) }
@@ -133,7 +134,7 @@ func (s *sender) storeFiles(ctx context.Context, r *history.Release, v *history.
 	done()
 	if err != nil {
 		left := s.dropFiles(ctx, r, work.Files)
-		if left != nil && depot.IsFull(err) { // no retry, because the shelf would keep the pieces with the old key
+		if left != nil && depot.IsFull(err) { // do not retry: the leftover pieces have the same names, but another encryption key
 			return fault.New(fault.Refused, "depot_refused", "cannot upload the files: %v; %v", err, left)
 		}
 		return errors.Join(fmt.Errorf("cannot upload the files: %w", err), left)
@@ -156,7 +157,7 @@ func (s *sender) storeDocument(ctx context.Context, r *history.Release, v *histo
 	return nil
 }
 
-// dropFiles frees the part of an upload that has arrived.
+// dropFiles deletes the pieces that a failed upload left in the depot.
 func (s *sender) dropFiles(ctx context.Context, r *history.Release, files *depot.KeptFiles) error {
 	var pieces []history.Object
 	for number := range len(files.MACs) {
@@ -170,8 +171,8 @@ func (s *sender) dropFiles(ctx context.Context, r *history.Release, files *depot
 	return nil
 }
 
-// dropRefused frees the files and entries of a revision that the depot has refused because the team has changed. The next
-// attempt uploads its own. After a failure here, they stay until a command tidies up.
+// dropRefused deletes the files of a revision that the depot refused because the team changed during the upload. The
+// next attempt uploads them again anyway. If deleting fails, they stay until a later command prunes them.
 func (s *sender) dropRefused(ctx context.Context, r *history.Release, v *history.Revision, cause error) {
 	if !depot.HasStatus(cause, http.StatusConflict) {
 		return

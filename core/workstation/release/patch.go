@@ -27,9 +27,10 @@ import (
 	"fleet.example/fleet/core/workstation/release/planner"
 )
 
-// A patch is only a shortcut. No failure in this file fails a command, and a machine verifies the result of each patch.
+// Patches only save bandwidth: a machine can always download the whole archive, and it verifies the result of each
+// patch. A failure to make a patch therefore never fails a command.
 
-// downloads says what the machines of a delivery can start from.
+// downloads describes the files that a delivery's machines already have, from which patches can start.
 type downloads struct {
 	machines []planner.Holding
 	archives map[string]*depot.KeptFiles // by their digests
@@ -98,14 +99,15 @@ func (s *sender) findHoldings(r *history.Release, d *planner.Delivery, orders *b
 	}
 	for _, a := range orders.Addressees {
 		if number := installed[a.ID]; a.Err == nil {
-			oldAgent := a.Lacks(wire.FeatureWeekdays) // both came with the same release
+			oldAgent := a.Lacks(wire.FeatureWeekdays) // agents gained patches and weekday windows at the same time
 			found.machines = append(found.machines, planner.Holding{Machine: a.Label(), Number: number, Files: digests[number], OldAgent: oldAgent})
 		}
 	}
 	return found
 }
 
-// addPatches gives a new version or promotion the patches from what its machines have.
+// addPatches makes the patches that update the machines' installed files to a new version or promotion, and adds them
+// to its body.
 func (s *sender) addPatches(ctx context.Context, r *history.Release, ready *prepared) {
 	ready.hasOwnPatches = true
 	v := ready.Version
@@ -155,9 +157,9 @@ func (s *sender) filesSource(r *history.Release, ready *prepared) func(context.C
 	}
 }
 
-// withMissingPatches returns a stored version's patches, and new ones for the machines that none of them fits. Documents never
-// change, so only these orders refer to the new patches, and the depot removes them at the given time. Their names are not
-// those of a version's files, because a job would try to prune them without having the right to.
+// withMissingPatches returns a stored version's patches, plus new ones for machines that none of them fits. The
+// version's document cannot change, so only these orders refer to the new patches, and the depot deletes them at
+// "until". They are not named like a version's files, because a job would then try to prune them, and be refused.
 func (s *sender) withMissingPatches(ctx context.Context, r *history.Release, ready *prepared, files *depot.KeptFiles, until time.Time) []*depot.KeptPatch {
 	if s.client.Urgent {
 		var cancel context.CancelFunc
@@ -256,7 +258,8 @@ func (m *patchMaker) makeOne(ctx context.Context, prefix, base string) (_ *depot
 	return &depot.KeptPatch{KeptFiles: *kept, Base: base}, nil
 }
 
-// copyFiles takes an archive from the person's files or the cache, and otherwise from the depot.
+// copyFiles copies an archive to a scratch file. It tries the user's local files or the cache first, and then the
+// depot.
 func (m *patchMaker) copyFiles(ctx context.Context, scratch *scratchFiles, files *depot.KeptFiles) (*io.SectionReader, error) {
 	nearby := files.Open(ctx, m.shelf.CachedFiles())
 	if m.ready.FromDraft && files == m.files {
@@ -270,7 +273,8 @@ func (m *patchMaker) copyFiles(ctx context.Context, scratch *scratchFiles, files
 	return scratch.copyArchive(files.Open(ctx, m.shelf.Store), files)
 }
 
-// scratchFiles are temporary files without names, so that a killed command leaves no content behind.
+// scratchFiles holds temporary files that are unlinked as soon as they are created, so that a killed command leaves no
+// content behind.
 type scratchFiles []*os.File
 
 func (s *scratchFiles) write(fill func(io.Writer) error) (*io.SectionReader, error) {

@@ -26,7 +26,7 @@ func emptyPlan(version wire.ReleaseMark) *Plan {
 	return &Plan{Preview: planner.Preview{Version: version}, apply: func(context.Context) (Sent, error) { return Sent{Version: version}, nil }}
 }
 
-// addBatch adds the machines of a prepared batch.
+// addBatch adds the outcome for each machine of a prepared batch to the preview, along with the batch's warnings.
 func (p *Plan) addBatch(r *history.Release, ready *prepared) {
 	p.Warnings = append(p.Warnings, ready.downloads.notes...)
 	byID := map[string]*history.Machine{}

@@ -12,7 +12,7 @@ import (
 	"fleet.example/fleet/core/workstation/release/planner"
 )
 
-// Draft is a version as a command line gives it.
+// Draft is a version as the user describes it on the command line, before it is stored.
 type Draft struct {
 	planner.Publication
 	Name       string
@@ -45,11 +45,11 @@ func (b *Book) checkDraft(ctx context.Context, draft Draft) error {
 	if err == nil {
 		return nil
 	}
-	return cmp.Or(b.shelf.CheckMaySeal(ctx), err) // an old list of the team also explains a gap
+	return cmp.Or(b.shelf.CheckMaySeal(ctx), err) // an outdated member list can also cause a gap, so report that first
 }
 
-// PlanPublish plans to store a version and submit its batch. If the draft repeats a current version, the plan only adds what
-// is missing.
+// PlanPublish plans to store a version and submit its batch. If the draft is a current version published again, the
+// plan only sends the missing orders.
 func (b *Book) PlanPublish(ctx context.Context, draft Draft) (*Plan, error) {
 	r := b.Release(draft.Name)
 	if err := b.checkDraft(ctx, draft); err != nil {

@@ -2,8 +2,9 @@ package release
 
 import "context"
 
-// RecordVerdicts signs what this computer has verified about the versions in use. A command calls it before it deletes
-// machines, or removes the trusted keys in "leaving", because their signatures then no longer prove anything.
+// RecordVerdicts stores a verdict, signed with this command's key, for each version whose state it has verified.
+// Commands call it before they delete machines or remove the keys in "leaving". After that, the results and verdicts
+// signed by those would no longer prove that a version is good.
 func (b *Book) RecordVerdicts(ctx context.Context, leaving ...string) error {
 	b.client.Urgent = true
 	for _, r := range b.releases {

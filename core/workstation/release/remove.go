@@ -9,7 +9,8 @@ import (
 	"fleet.example/fleet/core/workstation/release/planner"
 )
 
-// Remove forgets a release, and tells the machines that have it or wait for it.
+// Remove removes a release: it stores the removal, sends it to the machines that have or await a version, and deletes
+// the other objects from the depot.
 func (b *Book) Remove(ctx context.Context, r *history.Release) (Sent, error) {
 	if err := b.shelf.RequireFull(r, "fleet release rm"); err != nil {
 		return Sent{}, err

@@ -8,9 +8,9 @@ import (
 	"fleet.example/fleet/core/workstation/release/planner"
 )
 
-// planMissingOrders returns the plan that carries out a repetition.
+// planMissingOrders plans to send the missing orders for a version that is published again.
 func (s *sender) planMissingOrders(ctx context.Context, r *history.Release, repeat planner.Repetition, each batch.EachDir) (*Plan, error) {
-	if each != "" && !repeat.UploadsOwnFiles { // a job cannot read which entries exist
+	if each != "" && !repeat.UploadsOwnFiles { // a job cannot read which per-machine files exist
 		if err := s.addEntries(ctx, r, repeat.Version, each); err != nil {
 			return nil, err
 		}

@@ -10,7 +10,7 @@ import (
 	"fleet.example/fleet/core/workstation/release/planner"
 )
 
-// PlanRetry plans a further round of a batch of a release.
+// PlanRetry plans to retry a release's batch, as a new round of that batch.
 func (b *Book) PlanRetry(ctx context.Context, named *batch.Named, opts planner.RetryOptions) (*Plan, error) {
 	live := named.Batch()
 	r := b.Release(live.About.Release.Name)

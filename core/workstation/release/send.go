@@ -21,7 +21,7 @@ import (
 // Sent is a batch that a command has submitted.
 type Sent struct {
 	Version wire.ReleaseMark
-	Batch   string // an ORDER argument for it
+	Batch   string // the batch's name, as the fleet order commands accept it
 	Members []batch.Member
 
 	revision int64 // the number of the version or promotion
@@ -33,14 +33,15 @@ type sender struct {
 	shelf  *storage.Shelf
 	sets   map[*history.Release]map[history.SetID]*storage.EntrySet
 
-	draftFiles batch.LocalFiles // see delivery.FromDraft
+	draftFiles batch.LocalFiles // see planner.Delivery.FromDraft
 }
 
 func newSender(client *batch.Client, s *storage.Shelf) *sender {
 	return &sender{client: client, shelf: s, sets: map[*history.Release]map[history.SetID]*storage.EntrySet{}}
 }
 
-// entriesOf returns nil for a version without --each. Versions that share their entries get the same set.
+// entriesOf returns a version's set of per-machine files, or nil if it has none. Versions that share a set get the same
+// object, so it is read only once.
 func (s *sender) entriesOf(r *history.Release, v *history.Revision) *storage.EntrySet {
 	if v.Entries == 0 {
 		return nil
@@ -62,7 +63,7 @@ func (s *sender) withLinks(machines []*history.Machine) ([]lookup.Machine, error
 	return lookup.WithLinks(s.client.Plane, named)
 }
 
-// newRequest returns the request for a delivery. It has one job.
+// newRequest converts a delivery to a batch.Request, which contains exactly one batch.Job.
 func (s *sender) newRequest(ctx context.Context, r *history.Release, d *planner.Delivery) (request batch.Request, err error) {
 	v := d.Version
 	request = batch.Request{Batch: v.BatchID(), Pacing: d.Content.Pacing, About: d.Content.Machines.About(v.Mark()), Needs: "releases"}
@@ -133,7 +134,7 @@ type prepared struct {
 	*planner.Delivery
 	request   batch.Request
 	orders    *batch.Plan
-	frozen    []*history.Machine // they have left the delivery
+	frozen    []*history.Machine // removed from the delivery by DropFrozen
 	downloads downloads
 	// hasOwnPatches means that this command has already tried to make the patches, as part of a new revision.
 	hasOwnPatches bool
@@ -158,7 +159,8 @@ func (s *sender) prepare(ctx context.Context, r *history.Release, d *planner.Del
 	return ready, ready.orders.Check()
 }
 
-// storeForOrders writes what the depot must have before the plane gets further orders for a version.
+// storeForOrders writes what must be in the depot before more orders for a version are submitted: its verdict, if they
+// continue its batch, and any new per-machine files or copies.
 func (s *sender) storeForOrders(ctx context.Context, r *history.Release, ready *prepared) error {
 	if ready.Continues != nil { // a new round hides the earlier results
 		if err := s.shelf.WriteVerdict(ctx, r, ready.Version); err != nil {
@@ -168,7 +170,7 @@ func (s *sender) storeForOrders(ctx context.Context, r *history.Release, ready *
 	return s.storeEntries(ctx, r)
 }
 
-// send submits the batch of a version that the depot has.
+// send submits a batch for a version that is already stored in the depot.
 func (s *sender) send(ctx context.Context, r *history.Release, ready *prepared) (Sent, error) {
 	if err := s.storeForOrders(ctx, r, ready); err != nil {
 		return Sent{}, err
@@ -179,7 +181,7 @@ func (s *sender) send(ctx context.Context, r *history.Release, ready *prepared) 
 func (s *sender) submit(ctx context.Context, ready *prepared) (Sent, error) {
 	v, request := ready.Version, ready.request
 	sent := Sent{Version: v.Mark(), Batch: request.Batch, revision: v.Number}
-	if person, _ := s.client.Person(ctx); request.Submitter != "" && request.Submitter != person { // the long form is right in any case
+	if person, _ := s.client.Person(ctx); request.Submitter != "" && request.Submitter != person { // if Person fails, the form with the submitter still works
 		sent.Batch = request.Submitter + ":" + sent.Batch
 	}
 	var err error
@@ -187,7 +189,8 @@ func (s *sender) submit(ctx context.Context, ready *prepared) (Sent, error) {
 	return sent, err
 }
 
-// checkOwnLimits keeps a job from publishing what its machines would refuse.
+// checkOwnLimits returns an error if the work exceeds the limits of the publishing key, because machines would refuse
+// the orders.
 func (s *sender) checkOwnLimits(r *history.Release, job *batch.Job) error {
 	own, err := s.shelf.OwnKey(r)
 	if err != nil {

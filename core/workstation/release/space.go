@@ -20,7 +20,8 @@ func (s *sender) withSpace(ctx context.Context, r *history.Release, v *history.R
 	return step()
 }
 
-// freeSpare frees the spare versions of all releases, and the files of batches that need no retry.
+// freeSpare makes room in the depot. It prunes releases down to history.FewestGood good versions, and deletes the files
+// of batches that need no retry.
 func (s *sender) freeSpare(ctx context.Context, r *history.Release, v *history.Revision) error {
 	failed := s.client.FreeTeamFiles(ctx, s.client.Depot)
 	if v.Files == v.Number { // any other revision can rely on a version that still looks spare

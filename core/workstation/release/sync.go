@@ -18,12 +18,13 @@ import (
 // Sync has the options of Book.Sync. With Again, Each or AcceptGap, the Book must have one release.
 type Sync struct {
 	planner.Request
-	Each      batch.EachDir // entries to add first, or ""; with Again, they replace the machines' entries
+	Each      batch.EachDir // the --each directory, or ""; with Again, its files replace the machines' existing ones
 	AcceptGap bool          // first accept the loss of the revisions that the depot lacks
-	Prunes    bool          // remove old documents in spite of Only
-	// Show gets the plan of each release before its orders are submitted. It can be nil.
+	Prunes    bool          // prune old documents even though Only is set
+	// Show is called with each release's plan before its orders are submitted. It can be nil.
 	Show func(*planner.Preview)
-	// Confirm gets the doubts about a step, and returns an error to prevent it. It can be nil without Again.
+	// Confirm is called with reasons why a step may be a mistake, and returns an error to stop it. It can be nil unless
+	// Again is set.
 	Confirm func(doubts []string) error
 }
 
@@ -39,9 +40,9 @@ type Step struct {
 	Release string `json:"release"`
 	Version string `json:"version"` // empty if the orders remove the release, or if it has an error
 	Batch   string `json:"batch,omitempty"`
-	// Machines has the names of those that have got an order, or would get one in a dry run.
+	// Machines names the machines that got an order, or would get one in a dry run.
 	Machines []string `json:"machines"`
-	// CheckOnly means that the orders install nothing, and only restore the version's check.
+	// CheckOnly means that the orders install nothing, and only restart the version's health check.
 	CheckOnly bool `json:"check_only,omitempty"`
 	// Cancelled names the machines whose waiting orders were cancelled, because they no longer apply.
 	Cancelled []string          `json:"cancelled,omitempty"`
@@ -50,8 +51,9 @@ type Step struct {
 	Error     *wire.ErrorDetail `json:"error,omitempty"`
 }
 
-// Sync works on the releases in their sequence. A failure of one does not stop the others. If the client has DryRun,
-// the steps say what a real sync would do.
+// Sync creates and cancels orders so that each machine gets the version that it should have. It handles the oldest
+// release first, and a failure in one release does not stop the others. In a dry run, the steps say what a real sync
+// would do.
 func (b *Book) Sync(ctx context.Context, opts Sync) ([]Step, error) {
 	if opts.AcceptGap {
 		if err := b.acceptGap(ctx, b.releases[0]); err != nil {
@@ -92,7 +94,7 @@ func (b *Book) Sync(ctx context.Context, opts Sync) ([]Step, error) {
 	return steps, nil
 }
 
-// addEntries adds a directory's new entries to the latest version, and to the versions that new machines get.
+// addEntries adds the new files from --each to the latest version, and to the other versions that new machines can get.
 func (b *Book) addEntries(ctx context.Context, r *history.Release, opts Sync) error {
 	versions, err := planner.SetsToExtend(r)
 	if err != nil {
@@ -133,12 +135,14 @@ func (s *Step) add(e *batch.Addressee) {
 	s.Batch, s.ExpiresAt = e.Order.Batch, e.Order.ExpiresAt
 }
 
-// HasFailed reports whether a machine lacks its order for a reason that needs a person. A withheld entry is no such reason.
+// HasFailed reports whether the step has an error, or a machine missed its order for a reason that the user must fix. A
+// secret that is withheld on purpose (orderspec.CodeWithheld) does not count.
 func (s Step) HasFailed() bool {
 	return s.Error != nil || slices.ContainsFunc(s.Missed, func(m planner.Miss) bool { return m.Error.Code != orderspec.CodeWithheld })
 }
 
-// AssumeLabels changes the labels of the machines with these IDs in this command's copy, for a dry run of fleet label.
+// AssumeLabels applies a label change to the machines with these IDs in memory only, so that a dry run of fleet label
+// can show its effect on releases.
 func (b *Book) AssumeLabels(ids map[string]bool, change *wire.LabelRequest) {
 	b.assumed = change
 	b.client.AssumedLabels = map[string]map[string]string{}
@@ -166,7 +170,8 @@ func relabelled(labels map[string]string, change *wire.LabelRequest) map[string]
 	return after
 }
 
-// NoteUnknownFreeze warns of a mistyped name, which would leave machines unprotected.
+// NoteUnknownFreeze warns if a fleet.freeze label names a release that does not exist. With such a typo, the machine
+// would not be frozen.
 func (b *Book) NoteUnknownFreeze(labels map[string]string) {
 	for _, name := range releasestate.FrozenReleases(labels) {
 		if name != releasestate.FreezeAll && !slices.ContainsFunc(b.releases, func(r *history.Release) bool { return r.Name == name }) {

@@ -23,7 +23,8 @@ type syncRun struct {
 	batches []*prepared
 }
 
-// syncOne applies as much as it could plan, so that a problem in one ring does not stop the other rings.
+// syncOne syncs one release. If planning fails partway, it still applies what was planned, so that a problem in one
+// ring does not stop the other rings.
 func (b *Book) syncOne(ctx context.Context, r *history.Release, opts Sync) ([]Step, error) {
 	s := &syncRun{Book: b, release: r, opts: opts}
 	s.plan.Version.Name = r.Name
@@ -55,7 +56,7 @@ func (b *Book) syncOne(ctx context.Context, r *history.Release, opts Sync) ([]St
 	return steps, err
 }
 
-// makePlan reads the facts that the planner still lacks, and checks the orders that it decides on.
+// makePlan fetches what the planner needs beyond the release itself, runs it, and prepares the resulting batches.
 func (s *syncRun) makePlan(ctx context.Context) (problem error) {
 	r := s.release
 	moves, moveErr := planner.FindMoves(r, s.opts.Request, s.sender.setsOf(ctx, r))
@@ -74,10 +75,10 @@ func (s *syncRun) makePlan(ctx context.Context) (problem error) {
 	for _, c := range s.needs.Cancellations {
 		s.plan.Add(c.Machine, planner.Outcome{Effect: planner.Effect{Action: c.Action, To: c.Order.Release.Version, Reason: string(c.Reason)}})
 	}
-	if moveErr != nil { // an order with a former secret is cancelled all the same
+	if moveErr != nil { // the cancellations above still apply, so that no order delivers an old secret
 		return moveErr
 	}
-	if s.opts.Only != nil || s.client.DryRun { // cron would repeat these notes for ever
+	if s.opts.Only != nil || s.client.DryRun { // a plain sync may run from cron, which would repeat these notes forever
 		s.noteLeftAlone(moves)
 	}
 	for _, d := range s.needs.Deliveries {
@@ -96,7 +97,7 @@ func (s *syncRun) makePlan(ctx context.Context) (problem error) {
 	return problem
 }
 
-// readAtPlane returns planner.Planner.AtPlane.
+// readAtPlane fetches the plane's copy of these machines' names and labels, for planner.Planner.AtPlane.
 func (s *syncRun) readAtPlane(ctx context.Context, machines []*history.Machine) (map[string]*history.Machine, error) {
 	byID := map[string]*history.Machine{}
 	for _, m := range machines {
@@ -112,7 +113,8 @@ func (s *syncRun) readAtPlane(ctx context.Context, machines []*history.Machine) 
 	return byID, nil
 }
 
-// noteLeftAlone names the machines that no sync can help.
+// noteLeftAlone tells the user about problems that a sync cannot fix, such as an agent that is too old or a missing
+// per-machine file.
 func (s *syncRun) noteLeftAlone(moves map[string]planner.Move) {
 	name := s.release.Name
 	notef := s.client.Progress.Notef

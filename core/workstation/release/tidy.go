@@ -8,14 +8,15 @@ import (
 	"fleet.example/fleet/core/workstation/release/planner"
 )
 
-// Conclusion is what has become of a version after its batch.
+// Conclusion is the outcome of a version after its batch has finished.
 type Conclusion struct {
 	Fate  string // a sentence, which can be empty
 	Steps []Step // for the machines that have left the release
 }
 
-// Conclude records what has become of a version after its batch, and removes older ones. It reads the release again,
-// because colleagues can have changed it while the batch ran.
+// Conclude runs after a version's batch. It reports the outcome, removes the release from machines that --only left
+// out, stores the verdict and prunes old versions. It reads the release again first, because colleagues may have
+// changed it while the batch ran.
 func (b *Book) Conclude(ctx context.Context, sent Sent) (c Conclusion, _ error) {
 	mark := sent.Version
 	if b.Release(mark.Name).Revision(sent.revision) == nil {

@@ -15,13 +15,15 @@ import (
 	"fleet.example/fleet/core/workstation/release/history"
 )
 
-// No document changes, so a computer downloads and verifies each version, verdict and index once.
+// Documents never change, so a workstation caches each version, verdict and index, and downloads and verifies it only
+// once.
 //
-// The cache never adds a document: a copy counts only while the depot lists that name with the same size and time. Invariant 4
-// therefore holds as without a cache. Rights are checked by each command, and sealed parts stay sealed. A copy can hide that the
-// depot's disk has damaged a listed document, so --accept-gap empties the cache, and so does each new index.
+// The cache never brings back a document that the depot lost: a copy is used only while the depot lists that name with
+// the same size and time. Invariant 4 of package release therefore holds as it would without a cache. Every command
+// still checks the signers' rights, and encrypted parts stay encrypted on disk. A copy can hide that a listed document
+// is corrupt on the depot's disk, so --accept-gap and each new index empty the cache.
 
-// cacheDir has, in the team's state, one file with a documentCache for each release.
+// cacheDir is the directory, in the team's local state, that holds one documentCache file for each release.
 const cacheDir = "release-documents"
 
 // maxCacheBytes limits the file of one release. Ten versions a day that nobody prunes take several years to fill it.
@@ -36,17 +38,18 @@ type cachedDocument struct {
 	Signer string    `json:"signer"`
 	At     time.Time `json:"at"` // as in the listing; zero if this command has written the document
 
-	isFresh bool // it comes from the depot, and not from a file that can be damaged
+	isFresh bool // just downloaded and verified, as opposed to read from the cache file, which may be corrupt
 }
 
-// Memory is what one command has read and verified, so that reading a release again costs little.
+// Memory holds what one command has already read and verified, so that reading a release a second time is cheap.
 type Memory struct {
 	cached   map[string]documentCache // by release
 	versions map[history.Object]history.SignedDoc[history.VersionDoc]
 	verdicts map[history.Object]history.SignedDoc[history.VerdictDoc]
 	indexes  map[history.Object]history.SignedDoc[history.IndexDoc]
 	proven   map[history.SignedResult]bool
-	// isFreshJob is true for a job that has never read a release. Its container probably ends with the command.
+	// isFreshJob is true for a job that has never read a release. It probably runs in a disposable container, so fleet
+	// does not write a cache for it.
 	isFreshJob bool
 }
 
@@ -62,7 +65,8 @@ func newMemory(client *batch.Client) Memory {
 	}
 }
 
-// standsFor reports whether the copy is intact, and is the object that the depot lists.
+// standsFor reports whether the cached copy can be used for an object that the depot lists: its size and time match the
+// listing, and its content matches the digest in the name.
 func (d cachedDocument) standsFor(o history.Object, listed depot.ShelfItem) bool {
 	isListed := int64(len(d.File)) == listed.Size && (d.At.IsZero() || d.At.Equal(listed.At))
 	return isListed && (d.isFresh || history.Header{Kind: o.Kind, Release: o.Release, Number: o.Number}.ObjectOf(d.File, d.Signer) == o)
@@ -72,7 +76,8 @@ func isCacheable(o history.Object) bool {
 	return o.Kind == history.KindVersion || o.Kind == history.KindVerdict || o.Kind == history.KindIndex
 }
 
-// match returns the copies that count, and the objects that must be downloaded.
+// match splits the listed objects into those with a usable cached copy, and those that must be downloaded. If the depot
+// has a new index, it discards all copies.
 func (c documentCache) match(objects []history.Object, listing map[string]depot.ShelfItem) (valid documentCache, lacking []history.Object) {
 	for _, o := range objects {
 		if _, known := c[o.Name]; o.Kind == history.KindIndex && !known {
@@ -91,7 +96,7 @@ func (c documentCache) match(objects []history.Object, listing map[string]depot.
 	return valid, lacking
 }
 
-// fetch makes s.cached hold the listed documents of the releases, with at most one request.
+// fetch loads the releases' listed documents into s.cached, downloading those that are not cached in a single call.
 func (s *Shelf) fetch(ctx context.Context, releases []*history.Release) error {
 	var lacking []history.Object
 	for _, r := range releases {
@@ -100,7 +105,7 @@ func (s *Shelf) fetch(ctx context.Context, releases []*history.Release) error {
 		s.cached[r.Name] = valid
 		lacking = append(lacking, rest...)
 		if changes := len(rest) > 0 || len(valid) < len(before); changes && !s.isFreshJob {
-			defer s.saveCache(r.Name) // also after a failure, so that the next command continues
+			defer s.saveCache(r.Name) // even after a failure, so that the next command need not download everything again
 		}
 	}
 	return s.download(ctx, lacking, func(o history.Object, file teamlist.File) error {
@@ -125,7 +130,8 @@ func (s *Shelf) download(ctx context.Context, objects []history.Object, accept f
 	return localstate.DepotFault(err)
 }
 
-// cachedDocuments parses objects that fetch has read, unless "parsed" has them.
+// cachedDocuments returns the parsed documents for objects that fetch has loaded. It remembers them in "parsed", so
+// that each is parsed only once.
 func cachedDocuments[T history.Document](s *Shelf, objects []history.Object, parsed map[history.Object]history.SignedDoc[T]) (docs []history.SignedDoc[T]) {
 	for _, o := range objects {
 		cached, exists := s.cached[o.Release][o.Name]
@@ -179,7 +185,8 @@ func readJSON[T documentCache | excerpt](path string, limit int64, into *T) bool
 	return err == nil && json.Unmarshal(text, into) == nil
 }
 
-// saveCache stores the documents in the file that they were read from.
+// saveCache writes a release's cached documents back to where they came from: its excerpt if one is in use, and
+// otherwise its cache file.
 func (s *Shelf) saveCache(release string) {
 	if e := s.excerpts[release]; e != nil {
 		e.Documents = s.cached[release]
@@ -189,7 +196,8 @@ func (s *Shelf) saveCache(release string) {
 	saveJSON(s.Client, release, s.cached[release])
 }
 
-// saveJSON needs no lock, because the file of any command is valid.
+// saveJSON atomically replaces a cache file, and only logs a failure. It takes no lock, because if two commands race,
+// either one's file is valid.
 func saveJSON[T documentCache | *excerpt](client *batch.Client, name string, value T) {
 	path, err := cachePath(client, name)
 	if err == nil {

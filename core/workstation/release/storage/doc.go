@@ -6,11 +6,11 @@
 // Everything is on the team's depot.Shelf, below releases/NAME/. A document is JSON with an SSH signature, as in a team's
 // directory, under the name KIND.NUMBER.SIGNER.DIGEST. No document changes.
 //
-//	version  one revision of the release's chain: its numbers and batch in plain text, and its work sealed for the team's key
+//	version  one revision of the release's chain: its numbers and batch in plain text, and its work encrypted with the team key
 //	verdict  that a version or promotion is good or has ended; it outlasts the batch at the plane
-//	index    which revisions a member has left in the depot, so that the removed revisions and accepted losses are no gap
-//	entries  some entries of --each, sealed for the team's key; NUMBER is that of the version that began the set
-//	copies   some of these entries, each sealed for its machine, so that a job can pass them on without reading them
+//	index    which revisions a member kept, so that pruned revisions and accepted losses do not count as gaps
+//	entries  per-machine files from --each, encrypted with the team key; NUMBER is the revision that created the set
+//	copies   those files, each encrypted for its machine, so that a job can pass them on without reading them
 //	files    the objects of a depot.KeptFiles, as files.NUMBER.PIECE, and of a revision's patches, as files.NUMBER.patch-N-PIECE
 //
 // A patch for later orders has no document. It is stored as patch-RANDOM-PIECE, and expires with those orders.

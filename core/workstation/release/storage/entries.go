@@ -21,8 +21,8 @@ import (
 	"fleet.example/fleet/core/workstation/release/history"
 )
 
-// EntrySet is the entries of one --each, which later versions can inherit. They can be large, so they are read only when an
-// order needs them.
+// EntrySet is the set of per-machine files from one --each, which later versions can inherit. The files can be large,
+// so they are read only when an order needs them.
 type EntrySet struct {
 	shelf   *Shelf
 	release *history.Release
@@ -30,31 +30,33 @@ type EntrySet struct {
 	history.SetID
 
 	ByName map[string]history.Entry   // by the name of the machine, or by KEY=VALUE; nil until they are read
-	copies map[string]*wire.OrderEach // by copyTag; likewise
+	copies map[string]*wire.OrderEach // by copyTag; nil until they are read
 	recent map[string]*wire.OrderEach // see history.CopiesDoc.IsRecent
-	// The next two have what the depot does not have yet.
+	// The next two fields hold what Store has yet to write to the depot.
 	Added     map[string]history.Entry
 	newCopies map[string]*wire.OrderEach
 }
 
-// NewEntrySet returns a set of which nothing is read yet.
+// NewEntrySet returns a handle to a set. It reads nothing yet.
 func NewEntrySet(s *Shelf, r *history.Release, id history.SetID, now time.Time) *EntrySet {
 	return &EntrySet{shelf: s, release: r, now: now, SetID: id, Added: map[string]history.Entry{}, newCopies: map[string]*wire.OrderEach{}}
 }
 
-// copyTag names a machine's copy of the entry with this name. It tells nothing to somebody who lacks the address. The copy of a
-// label's entry is found only while the machine has that label.
+// copyTag returns the key under which a machine's copy of a per-machine file is stored. It is a hash, so it reveals
+// nothing to someone who does not know the machine's audience and encryption key. It includes the file's name, so a
+// copy for a label is found only while the machine has that label.
 func copyTag(address order.Address, name string) string {
 	sum := sha256.Sum256([]byte(address.String() + "\x00" + name))
 	return hex.EncodeToString(sum[:16])
 }
 
-// acceptedObjects returns the documents of one kind whose names show a key that may add entries.
+// acceptedObjects returns the set's documents of one kind whose names claim a signer that may add files to it. The
+// caller still verifies the signatures.
 func (s *EntrySet) acceptedObjects(kind string) []history.Object {
 	return slices.DeleteFunc(s.release.ObjectsOf(kind, s.Entries), func(o history.Object) bool { return !s.release.AcceptsEntries(s.SetID, s.release.Rights.SignerOf(o)) })
 }
 
-// ReadCopies reads the machines' copies, once.
+// ReadCopies downloads the copies that are encrypted for individual machines, unless it already has.
 func (s *EntrySet) ReadCopies(ctx context.Context) error {
 	if s.copies != nil {
 		return nil
@@ -77,7 +79,7 @@ func (s *EntrySet) ReadCopies(ctx context.Context) error {
 	return nil
 }
 
-// ReadEntries fills ByName, once. It needs the team's key.
+// ReadEntries downloads and decrypts the set into ByName, unless it already has. It needs the team key.
 func (s *EntrySet) ReadEntries(ctx context.Context) error {
 	if s.ByName != nil {
 		return nil
@@ -105,10 +107,10 @@ func (s *EntrySet) ReadEntries(ctx context.Context) error {
 	return nil
 }
 
-// maxEntriesBytes limits the archives of one set together.
+// maxEntriesBytes limits the total size of the per-machine files in one set.
 const maxEntriesBytes = 64 << 20
 
-// NoteUnknown names the new entries for which the team has no machine, because they can be stray or misnamed files.
+// NoteUnknown tells the user about new per-machine files that match no machine, because they may be stray or misnamed.
 func (s *EntrySet) NoteUnknown() {
 	unknown := maps.Clone(s.Added)
 	for _, m := range s.release.Machines {
@@ -122,8 +124,8 @@ func (s *EntrySet) NoteUnknown() {
 	}
 }
 
-// AddMissing adds the directory's entries that the set lacks, including entries for future machines. It returns the
-// directory's archives that differ from the stored entries.
+// AddMissing adds the files in an --each directory that the set does not have yet, including those for machines that do
+// not exist yet. It never replaces a file: those that differ from the stored ones are returned instead.
 func (s *EntrySet) AddMissing(ctx context.Context, dir batch.EachDir) (changed map[string][]byte, _ error) {
 	if err := s.ReadEntries(ctx); err != nil {
 		return nil, err
@@ -139,7 +141,7 @@ func (s *EntrySet) AddMissing(ctx context.Context, dir batch.EachDir) (changed m
 		if !orderspec.IsEntryName(name) || (orderspec.IsStray(name) && s.release.MachineNamed(name) == nil) {
 			continue
 		}
-		if orderspec.IsLabelEntry(name) { // only with rings does a moved machine get its new entry
+		if orderspec.IsLabelEntry(name) { // without rings, a relabeled machine would not get its new file
 			if err := s.release.RequireRings("the per-machine file " + name); err != nil {
 				return nil, err
 			}
@@ -165,7 +167,8 @@ func (s *EntrySet) AddMissing(ctx context.Context, dir batch.EachDir) (changed m
 	return changed, nil
 }
 
-// SealedEntry returns the entry for an order, with its name. It seals a copy if the depot has none, which Store then adds.
+// SealedEntry returns a machine's per-machine file, encrypted for that machine, and the file's name. If the depot has
+// no such copy, it makes one, which the next call of Store uploads.
 func (s *EntrySet) SealedEntry(ctx context.Context, to batch.EachReceiver) (each *wire.OrderEach, name string, err error) {
 	if err := s.ReadCopies(ctx); err != nil {
 		return nil, "", err
@@ -205,7 +208,7 @@ func (s *EntrySet) sealCopy(address order.Address, name string) (*wire.OrderEach
 	return each, nil
 }
 
-// storedCopy returns what the depot has of the entry with this name for a machine.
+// storedCopy reports what kind of copy of the named file the depot has for a machine.
 func (s *EntrySet) storedCopy(to batch.EachReceiver, name string) history.Copy {
 	fits := func(each *wire.OrderEach) bool { return each != nil && each.Name == s.EachName }
 	if fits(s.copies[copyTag(to.Address, name)]) {
@@ -220,12 +223,13 @@ func (s *EntrySet) storedCopy(to batch.EachReceiver, name string) history.Copy {
 	return history.NoCopy
 }
 
-// IsSealedFor reports whether a machine has a copy of the entry with this name, for its present address or its admission.
+// IsSealedFor reports whether the named file was ever encrypted for a machine, with either its current encryption key
+// or its admission's one-time key.
 func (s *EntrySet) IsSealedFor(to batch.EachReceiver, name string) bool {
 	return s.storedCopy(to, name) != history.NoCopy
 }
 
-// Store writes the new entries and copies.
+// Store uploads the per-machine files and copies that were added since the last call.
 func (s *EntrySet) Store(ctx context.Context) error {
 	if len(s.Added) > 0 {
 		if err := s.shelf.CheckMaySeal(ctx); err != nil {
@@ -252,7 +256,8 @@ func (s *EntrySet) Store(ctx context.Context) error {
 	return nil
 }
 
-// partBytes is the size from which a document takes no further entry. Encoded twice, it still fits into an object.
+// partBytes is the size at which Store starts a new document. It leaves enough room for the content to be
+// base64-encoded twice and still fit in a depot object.
 const partBytes = 3 << 20
 
 func inParts[T history.Entry | *wire.OrderEach](all map[string]T, size func(T) int) (parts []map[string]T) {

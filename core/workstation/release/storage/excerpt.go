@@ -15,9 +15,9 @@ import (
 	"fleet.example/fleet/core/workstation/release/history"
 )
 
-// Only a member's signature can prune a release, so a job's builds pile up while members only look. A command that only lists
-// releases therefore prunes its own view: after it has verified all documents, it remembers which of them pruning would keep, and
-// the next listing opens only those and the newer ones.
+// Pruning a release takes a member's signature, so if members only ever list releases, a job's builds pile up and
+// listing gets slow. A command that only lists therefore prunes its own view. After verifying all documents once, it
+// saves an excerpt, which records the ones that pruning would keep. The next listing opens only those, and newer ones.
 //
 // The invariant: an excerpt skips only documents that this workstation has verified and found unneeded, and only while
 //
@@ -31,7 +31,7 @@ import (
 // excerptSuffix follows the release's name in the name of an excerpt's file. No release name contains a dot.
 const excerptSuffix = ".excerpt"
 
-// excerpt is what a listing needs of a long release.
+// excerpt records which revisions of a long release a listing can skip, and caches the documents of the others.
 type excerpt struct {
 	Head      int64         `json:"head"`    // the excerpt skips the revisions up to this number,
 	Kept      []int64       `json:"kept"`    // except for these
@@ -67,7 +67,8 @@ func missingNumbers(r *history.Release) (numbers []int64) {
 	return slices.DeleteFunc(slices.Compact(numbers), func(number int64) bool { return number == 0 || r.Revision(number) != nil })
 }
 
-// fits reports whether a release that was read with the excerpt can do without the skipped revisions.
+// fits reports whether the excerpt is still valid for a release that was just read with it. It is not if there is a
+// gap, a machine needs a skipped revision, or a kept version is no longer usable.
 func (e *excerpt) fits(r *history.Release) bool {
 	needsMore := slices.ContainsFunc(missingNumbers(r), func(number int64) bool { return !slices.Contains(e.Missing, number) })
 	lostGood := slices.ContainsFunc(e.Usable, func(number int64) bool { return !isUsable(r, r.Revision(number)) })
@@ -79,7 +80,8 @@ func (e *excerpt) explains(gap history.Gap) bool {
 	return e != nil && slices.ContainsFunc(e.skipped, func(o history.Object) bool { return o.Kind == history.KindVersion && o.Number == gap.Number })
 }
 
-// digestFor identifies the team's state, and the listing of the objects that an excerpt skips.
+// digestFor hashes the team's keys and directory revision, and the depot's listing of the skipped objects. If the
+// result changes, the excerpt is discarded.
 func (s *Shelf) digestFor(r *history.Release, skipped []history.Object) string {
 	h := sha256.New()
 	keys, _ := json.Marshal(r.Rights.Keys) // cannot fail
@@ -116,7 +118,8 @@ func (s *Shelf) ReadForListing(ctx context.Context, names []string) ([]*history.
 	return releases, err
 }
 
-// applyExcerpt takes the objects that a valid excerpt skips out of a release that is about to be read.
+// applyExcerpt loads a release's excerpt and, if its digest still matches, removes the skipped objects from r.Objects,
+// so that they are never opened.
 func (s *Shelf) applyExcerpt(r *history.Release) {
 	if s.excerpts == nil {
 		return
@@ -144,7 +147,7 @@ func (s *Shelf) applyExcerpt(r *history.Release) {
 	s.excerpts[r.Name] = e
 }
 
-// updateExcerpt stores a new excerpt if a member would prune the release now.
+// updateExcerpt saves a new excerpt if the release has enough old revisions that a member would prune it.
 func (s *Shelf) updateExcerpt(r *history.Release) {
 	isUnreadable := func(v *history.Revision) bool { return v.Content == nil }
 	if !r.HasOldDocuments() || len(r.Gaps) > 0 || slices.ContainsFunc(r.Revisions, isUnreadable) {
@@ -177,6 +180,6 @@ func (s *Shelf) updateExcerpt(r *history.Release) {
 
 func (s *Shelf) removeExcerpt(release string) {
 	if path, err := cachePath(s.Client, release+excerptSuffix); err == nil {
-		os.Remove(path) // an excerpt that stays is rejected again
+		os.Remove(path) // if this fails, the next command rejects the excerpt again
 	}
 }

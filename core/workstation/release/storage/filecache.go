@@ -13,8 +13,9 @@ import (
 	"fleet.example/fleet/core/depot"
 )
 
-// A publisher keeps the objects of the files that it has uploaded or downloaded, because they are the base of its next patch.
-// They stay sealed, and the reader verifies them. So nothing is flushed or locked, and failures are ignored.
+// A publisher caches the version files that it uploads or downloads, because it needs them to make the next version's
+// patch. They stay encrypted and are verified when read, so the cache needs no flushing or locking, and its failures
+// are ignored.
 
 const (
 	fileCacheDir  = "release-files" // in fleet's cache directory
@@ -27,7 +28,8 @@ type fileCache struct {
 	dir, team string
 }
 
-// CachedFiles returns the shelf with a local copy of each object that passes. A copy can be wrong, so use Store after an error.
+// CachedFiles returns the shelf wrapped in a local cache of every object that is read or written through it. A cached
+// copy can be corrupt, so after an error, read from s.Store instead.
 func (s *Shelf) CachedFiles() depot.Shelf {
 	cache, err := s.Client.Dirs.Cache()
 	dir := filepath.Join(cache, fileCacheDir)
@@ -68,7 +70,8 @@ func (c fileCache) keep(name string, data []byte) {
 	c.trim(maxFileCache)
 }
 
-// trim removes the copies that were unused for longest.
+// trim removes the least recently used copies until the cache fits in "limit" bytes, and any that were not used for
+// fileCacheLife.
 func (c fileCache) trim(limit int64) {
 	entries, _ := os.ReadDir(c.dir)
 	var copies []fs.FileInfo

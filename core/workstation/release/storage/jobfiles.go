@@ -10,14 +10,14 @@ import (
 	"fleet.example/fleet/core/workstation/team"
 )
 
-// SealFilesForJobs returns VersionDoc.OwnFiles for a new version with files, or nil if no job may read them. The result opens
-// only the archive, which contains neither variables nor per-machine files (R53).
+// SealFilesForJobs returns VersionDoc.OwnFiles for a new version with files, or nil if no job may read them. It gives
+// those jobs access only to the archive, which contains neither environment variables nor per-machine files (R53).
 func (s *Shelf) SealFilesForJobs(r *history.Release, v *history.Revision) ([]byte, error) {
 	readers, err := team.PatchReaders(s.Client.Dirs, s.Team, r.Name, r.Rights.Now)
 	if err != nil { // this only costs the next version its patch
 		s.Client.Progress.Notef("fleet: warning: cannot share the files of %s with jobs that have --allow-patches: %v", v.Mark(), err)
 	}
-	if r.TrustOf(v.Signer) != history.Full { // a job's depot key is that of its invitation
+	if r.TrustOf(v.Signer) != history.Full { // the publishing job can read its own files, with the depot key from its invitation
 		readers = append(readers, s.Client.Depot.Key.Reader())
 	}
 	if len(readers) == 0 {

@@ -10,7 +10,8 @@ import (
 	"fleet.example/fleet/core/workstation/release/history"
 )
 
-// numbersFile has, in the team's state, the latest number that this computer has seen of each release.
+// numbersFile, in the team's local state, records the latest revision number that this workstation has seen of each
+// release. It lets fleet notice if the depot later loses that revision.
 const numbersFile = "releases.json"
 
 // ReadNumbers returns the content and the path of numbersFile.
@@ -25,7 +26,8 @@ func ReadNumbers(client *batch.Client) (numbers map[string]int64, path string, e
 	return numbers, path, err
 }
 
-// RememberNumbers stores the latest numbers. If that fails, the plane and the machines still know them.
+// RememberNumbers saves the releases' latest revision numbers in numbersFile. It only logs a failure, because the plane
+// and the machines also know those numbers.
 func RememberNumbers(client *batch.Client, releases ...*history.Release) {
 	if err := writeNumbers(client, releases); err != nil {
 		client.Progress.Verbosef("cannot save the release numbers: %v", err)

@@ -15,7 +15,9 @@ import (
 	"fleet.example/fleet/core/workstation/release/history"
 )
 
-// Read reads the plane first and the depot second (invariant 4). Without names, it reads all releases.
+// Read reads the named releases, or all of them if "names" is empty. It asks the plane before it lists the depot.
+// Publishers write in the opposite order, so a version that the plane knows but the depot does not list is really lost,
+// and not just being published (invariant 4 of package release).
 func (s *Shelf) Read(ctx context.Context, names []string) ([]*history.Release, error) {
 	client := s.Client
 	accepted, err := client.Plane.Lists().InForce()
@@ -85,7 +87,8 @@ func namesIn(objects []history.Object, seen []history.Sighting) []string {
 	return slices.Collect(maps.Keys(names))
 }
 
-// readMachines returns the machines of the report that the team has signed.
+// readMachines combines the plane's report with the signed names and labels from the team directory. It skips machines
+// that are not in the directory.
 func readMachines(p *localstate.Plane, report wire.ReleaseReport) (machines []*history.Machine, _ error) {
 	for _, row := range report.Machines {
 		entry, err := p.Entries().Get(row.ID)
@@ -107,7 +110,8 @@ func readMachines(p *localstate.Plane, report wire.ReleaseReport) (machines []*h
 	return slices.CompactFunc(machines, func(x, y *history.Machine) bool { return x.ID == y.ID }), nil
 }
 
-// readAbsent returns history.Release.Absent.
+// readAbsent builds history.Release.Absent from the team's deleted machines, and those in the directory that the plane
+// did not list.
 func readAbsent(client *batch.Client, listed []*history.Machine) (map[string]string, error) {
 	absent, deletedErr := client.Dirs.DeletedPlaces(client.Plane.Team())
 	entries, err := client.Plane.Entries().All()
@@ -138,7 +142,8 @@ func (s *Shelf) openVersions(r *history.Release) {
 	s.openBodies(r)
 }
 
-// openBodies decrypts the revisions. A job can open none, so it tries only the latest ones, to find those that are damaged.
+// openBodies decrypts the bodies of the revisions. A job cannot decrypt any, so to save time it tries only the latest
+// ones, which still tells it whether they are corrupt.
 func (s *Shelf) openBodies(r *history.Release) {
 	var noKey error
 	if len(r.Revisions) > history.KeptRevisions && s.hasNoKeys() {

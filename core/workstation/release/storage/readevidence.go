@@ -29,8 +29,9 @@ type evidenceReader struct {
 	proven    map[history.SignedResult]bool
 }
 
-// judgeReleases sets the state of each revision. It first judges by the verdicts alone. That shows which batches matter, so that
-// one request gets them all.
+// judgeReleases sets the state of each revision, in two passes. The first uses only the stored verdicts, which shows
+// which batches are needed, so that one request can fetch them all from the plane. The second adds the plane's
+// evidence.
 func judgeReleases(ctx context.Context, s *Shelf, releases []*history.Release) (err error) {
 	e := &evidenceReader{client: s.Client, proven: s.proven, claimed: map[*history.Revision]history.Results{}}
 	var names []wire.BatchName
@@ -66,7 +67,7 @@ func (e *evidenceReader) judgeWithPlane(ctx context.Context, r *history.Release)
 	return nil
 }
 
-// batchOf returns nil if the plane does not have the version's batch.
+// batchOf returns a version's batch, or nil if the plane does not have it.
 func (e *evidenceReader) batchOf(ctx context.Context, v *history.Revision) (*wire.Batch, error) {
 	if live, known := e.batches[v.BatchName()]; known {
 		return live, nil
@@ -98,11 +99,12 @@ func (e *evidenceReader) verifyClaim(ctx context.Context, v *history.Revision) (
 
 var errEnough = errors.New("enough rows are read")
 
-// spareProofs is how many successes a verdict keeps beyond those that it needs, because machines can be deleted.
+// spareProofs is how many more successes a verdict stores than it needs. A result can no longer be verified once its
+// machine is deleted.
 const spareProofs = 3
 
-// read asks the plane about a version's batch. It reads the orders only if the state is still open, and stops when
-// it has enough results.
+// read adds a version's batch to "found". If the state is still unproven or undecided, it also reads the batch's orders
+// and verifies their results, until it has enough.
 func (e *evidenceReader) read(ctx context.Context, r *history.Release, v *history.Revision, found *history.Evidence) error {
 	live, err := e.batchOf(ctx, v)
 	if err != nil || live == nil {
@@ -141,7 +143,8 @@ func (e *evidenceReader) read(ctx context.Context, r *history.Release, v *histor
 	return err
 }
 
-// isSignedByTeam reports whether a machine of the team has signed a result. Without a recorded key, a result proves nothing.
+// isSignedByTeam reports whether a result is signed by one of the team's machines. It is false if this workstation does
+// not know that machine's key.
 func (e *evidenceReader) isSignedByTeam(ctx context.Context, result history.SignedResult) bool {
 	e.verifying.Lock()
 	defer e.verifying.Unlock()

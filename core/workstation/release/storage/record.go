@@ -18,10 +18,11 @@ func (s *Shelf) WriteVerdicts(ctx context.Context, r *history.Release) error {
 	return nil
 }
 
-// WriteVerdict records what signed results show about a version, if that is new and the command's key may say it.
+// WriteVerdict stores a verdict with the state that a version's signed results show. It does nothing if that is already
+// recorded, or if a verdict from this command's key would not count.
 func (s *Shelf) WriteVerdict(ctx context.Context, r *history.Release, v *history.Revision) error {
 	if !r.LacksVerdict(v) {
-		return nil // without asking for a key
+		return nil // return before OwnKey, which may prompt for the key
 	}
 	own, err := s.OwnKey(r)
 	if err != nil || !r.NeedsVerdict(v, own.Fingerprint) {
@@ -30,7 +31,7 @@ func (s *Shelf) WriteVerdict(ctx context.Context, r *history.Release, v *history
 	return s.SignVerdict(ctx, r, v, history.VerdictDoc{State: v.State, Aborted: v.IsAborted(), Results: v.Signed[:min(len(v.Signed), history.MaxResults)]})
 }
 
-// SignVerdict completes a verdict for the present round of a version's batch, and stores it.
+// SignVerdict fills in a verdict's header, time and round, and then signs and stores it. It also updates v's state.
 func (s *Shelf) SignVerdict(ctx context.Context, r *history.Release, v *history.Revision, doc history.VerdictDoc) error {
 	own, err := s.OwnKey(r)
 	if err != nil {

@@ -31,8 +31,8 @@ type Shelf struct {
 	Team   *teamdir.View
 	Client *batch.Client
 
-	listing map[string]depot.ShelfItem // from the last call of list
-	// excerpts has the excerpts in use, by release. It is nil if the command reads all documents.
+	listing map[string]depot.ShelfItem // from the last call of List
+	// excerpts holds the excerpts in use, by release. It is nil if the command reads all documents.
 	excerpts map[string]*excerpt
 	Memory
 
@@ -45,7 +45,8 @@ func NewShelf(client *batch.Client) *Shelf {
 	return &Shelf{Store: client.Depot.Shelf(string(team.Chain.Identity)), Team: team, Client: client, Memory: newMemory(client)}
 }
 
-// List returns the objects whose names it understands. If one release is named, it lists only that release.
+// List lists the release objects in the depot, skipping names that it does not recognize. If exactly one release is
+// named, it lists only that release, and otherwise all.
 func (s *Shelf) List(ctx context.Context, releases ...string) (objects []history.Object, _ error) {
 	prefix := history.ShelfPrefix
 	if len(releases) == 1 {
@@ -97,7 +98,8 @@ func (s *Shelf) Header(kind, release string, number int64) history.Header {
 	return history.Header{Kind: history.KindPrefix + kind, Team: s.Team.Chain.Identity, Release: release, Number: number}
 }
 
-// WriteDocument signs a document, and adds it to a release. "what" describes it to a person who must touch the key.
+// WriteDocument signs a document, stores it in the depot, and adds it to r.Objects. "what" describes it in the prompt
+// to touch a security key.
 func WriteDocument[T history.Document](ctx context.Context, s *Shelf, r *history.Release, doc T, what string) error {
 	text, err := json.Marshal(doc)
 	if err != nil {
@@ -139,7 +141,7 @@ func (s *Shelf) WriteText(ctx context.Context, r *history.Release, h history.Hea
 	return nil
 }
 
-// Remove deletes objects from the shelf, in the given sequence.
+// Remove deletes objects from the shelf, in the given order.
 func (s *Shelf) Remove(ctx context.Context, r *history.Release, objects []history.Object) error {
 	if len(objects) == 0 {
 		return nil
@@ -200,12 +202,13 @@ func (s *Shelf) RequireFull(r *history.Release, what string) error {
 	return history.RequireFull(key, what)
 }
 
-// CheckMaySeal returns an error if somebody who has left could open what seal returns.
+// CheckMaySeal returns an error if this workstation's member list is out of date. Seal would then encrypt with a team
+// key that a removed member may still have.
 func (s *Shelf) CheckMaySeal(ctx context.Context) error {
 	return s.Client.Plane.Lists().CheckLatestOfTeam(ctx, s.Client.Client, s.Client.Depot)
 }
 
-// Seal encrypts a value for the team's key, and for the members' computers that lack that key.
+// Seal encrypts a value with the team key, and also for the members' workstations that have not received that key.
 func Seal[T history.Body | map[string]history.Entry](s *Shelf, value T) ([]byte, error) {
 	text, err := json.Marshal(value)
 	if err != nil {
@@ -225,12 +228,12 @@ func unseal[T history.Body | map[string]history.Entry](s *Shelf, sealed []byte) 
 	return value, nil
 }
 
-// isReader reports whether this is a member's computer.
+// isReader reports whether this is a member's workstation, as opposed to a job.
 func (s *Shelf) isReader() bool {
 	return slices.Contains(s.Team.Readers(), s.Client.Depot.Key.Reader())
 }
 
-// hasNoKeys reports whether nothing that seal returns is meant for this computer.
+// hasNoKeys reports whether this workstation or job cannot decrypt anything from Seal.
 func (s *Shelf) hasNoKeys() bool {
 	teamKeys, err := s.Client.Dirs.TeamKeys(s.Team)
 	return err == nil && len(teamKeys) == 0 && !s.isReader()
@@ -244,7 +247,7 @@ func (s *Shelf) noKeyError() error {
 	return fault.New(fault.Refused, "no_team_key", "%w", history.ErrNoTeamKey).WithSteps(steps...)
 }
 
-// ScopeOf returns VersionDoc.Scope.
+// ScopeOf returns the digest of a selection, for VersionDoc.Scope.
 func (s *Shelf) ScopeOf(r *history.Release, machines history.Selection) []byte {
 	text, _ := json.Marshal(machines) // cannot fail
 	return orderspec.SlowDigest(fmt.Appendf(nil, "fleet ring %s %s", s.Team.Chain.Identity, r.Name), text)

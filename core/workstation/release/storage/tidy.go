@@ -8,7 +8,8 @@ import (
 	"fleet.example/fleet/core/workstation/release/history"
 )
 
-// Tidy records what signed results show about a release, and removes what nobody needs. The depot's usage can be nil.
+// Tidy stores any missing verdicts, and then prunes the release. If the depot is too full for the verdicts, it prunes
+// first. "usage" can be nil.
 func (s *Shelf) Tidy(ctx context.Context, r *history.Release, usage *depot.Usage) error {
 	if !r.IsComplete() {
 		return nil
@@ -54,7 +55,8 @@ func (s *Shelf) RemoveUnneeded(ctx context.Context, r *history.Release, good int
 	return s.Remove(ctx, r, append(unneeded, oldIndexes...))
 }
 
-// PruneIfDue removes old documents for a member's command that has another purpose, so a failure is only a detail.
+// PruneIfDue prunes a release that has many old revisions. It runs as a side effect of a member's other commands, so it
+// only logs a failure.
 func (s *Shelf) PruneIfDue(ctx context.Context, r *history.Release) {
 	if !r.HasOldDocuments() {
 		return
