@@ -92,7 +92,6 @@ type API struct {
 	running  [callerClasses]atomic.Int64
 	calls    sync.Pool
 	logged   atomic.Int64 // when a store error was last logged, in Unix seconds
-	stamp    atomic.Pointer[stamp]
 	engines  map[string]*rotation.Engine
 	gated    []string // paths that require a gate token
 	bodies   bodies

@@ -95,23 +95,25 @@ func (a *API) check(c *call) error {
 	c.giveReceipt()
 
 	did.Orders = did.Orders && a.announcesOrder(c.ctx(), id, now)
-	stamp := a.stampOf(now)
+	interval := a.Policy.Current()
 	if did.Interval != 0 {
-		stamp = a.ownStamp(*stamp, did.Interval, by)
-		a.NextCheckIn(c.ctx(), stamp.interval)
+		interval = max(interval, a.ownInterval(did.Interval, by))
+		a.NextCheckIn(c.ctx(), interval)
 	}
 	if check.Short && !a.hasNews(c, &did) {
-		answerShort(c, wire.ShortAnswer{Machine: id, Generation: did.Generation, Mark: check.GivenMark(), PlaneTime: now, Pace: stamp.pace})
+		pace := wire.ShortPace(interval, a.Policy.MinGap(), a.Policy.TestFloor)
+		answerShort(c, wire.ShortAnswer{Machine: id, Generation: did.Generation, Mark: check.GivenMark(), PlaneTime: now, Pace: pace})
 		return nil
 	}
 	b := append(c.made[:0], `{"machine":"`...)
 	b = append(b, id...)
 	b = append(b, `","generation":`...)
 	b = strconv.AppendInt(b, did.Generation, 10)
-	b = append(b, stamp.common...)
+	b = appendPace(b, a.Policy, interval)
+	b = append(b, `,"mark":"`...)
 	b = append(b, check.GivenMark()...)
 	b = append(b, `","plane_time":"`...)
-	b = stamp.appendTime(b, now)
+	b = now.UTC().AppendFormat(b, "2006-01-02T15:04:05.000Z")
 	b = append(b, '"')
 	if did.Asked != (machine.Asked{}) {
 		b = appendAsked(b, did.Asked, did.Toward)
@@ -130,10 +132,19 @@ func (a *API) check(c *call) error {
 	// Do not set Content-Length: net/http adds it to a short answer itself, which
 	// is faster.
 	h := c.w.Header()
-	h["Content-Type"], h["Date"] = jsonType, stamp.date
+	h["Content-Type"] = jsonType
+	h.Set("Date", now.UTC().Format(http.TimeFormat))
 	c.w.Write(b)
 	c.made = b
 	return nil
+}
+
+// ownInterval limits the interval that a user set for a machine. A machine renews its certificate only after a check-in.
+func (a *API) ownInterval(own machine.OwnInterval, by machine.Proof) time.Duration {
+	if by.Key {
+		return min(own.Duration(), a.CertificateLife/4)
+	}
+	return own.Duration()
 }
 
 // verdict is like standing, for the requests with which a rejected machine tries to return. It records an outdated
@@ -200,10 +211,9 @@ func (a *API) appendWants(b []byte, gate int64, versions machine.Versions) []byt
 	return b
 }
 
-// commonAnswer returns the JSON fragment that is the same in all check responses. It starts with "interval_s" and
-// ends just before the value of the "mark" field.
-func commonAnswer(p machine.Policy, interval time.Duration) []byte {
-	b := []byte(`,"interval_s":`)
+// appendPace adds the fields that tell the machine when to check in next.
+func appendPace(b []byte, p machine.Policy, interval time.Duration) []byte {
+	b = append(b, `,"interval_s":`...)
 	b = appendSeconds(b, interval)
 	b = append(b, `,"min_gap_s":`...)
 	b = appendSeconds(b, p.MinGap())
@@ -211,7 +221,7 @@ func commonAnswer(p machine.Policy, interval time.Duration) []byte {
 		b = append(b, `,"test_floor_s":`...)
 		b = appendSeconds(b, p.TestFloor)
 	}
-	return append(b, `,"mark":"`...)
+	return b
 }
 
 func appendSeconds(b []byte, d time.Duration) []byte {
