@@ -128,6 +128,7 @@ func exported(t *testing.T) []byte {
 }
 
 func TestRulesAndDashboardUseOnlyExportedMetrics(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	metrics := exported(t)
 	names := map[string]bool{"fleet_machines_by_blocker": true} // exported only while a machine has a blocker
