@@ -139,6 +139,7 @@ func putPublic(path string, content []byte, mode fs.FileMode) error {
 	if err := durable.WriteFile(path, content, mode); err != nil {
 		return err
 	}
+	relabel(path)
 	return os.Chmod(path, mode) // whatever the umask is
 }
 
@@ -152,6 +153,7 @@ func makeDir(dir string) error {
 	if err := os.Mkdir(dir, 0o755); err != nil {
 		return err
 	}
+	relabel(dir)
 	return os.Chmod(dir, 0o755)
 }
 
@@ -196,5 +198,18 @@ func await(ctx context.Context, try func() error) error {
 			return ctx.Err()
 		case <-time.After(100 * time.Millisecond):
 		}
+	}
+}
+
+func isSELinuxEnforcing() bool {
+	mode, _ := os.ReadFile("/sys/fs/selinux/enforce")
+	return strings.TrimSpace(string(mode)) == "1"
+}
+
+// relabel gives a file the SELinux label that the policy lists for its path. A new file only inherits its directory's label,
+// with which systemd may not load a unit or start a program.
+func relabel(path string) {
+	if exists("/sys/fs/selinux/enforce") {
+		run(context.Background(), "restorecon", path) // if this fails, the service's own error explains the problem
 	}
 }

@@ -157,6 +157,10 @@ func (s *server) startNginx(ctx context.Context) error {
 		return checkServer(ctx, local, s.want.depot, s.depotPin)
 	}
 	if err := await(ctx, passes); err != nil {
+		if isSELinuxEnforcing() { // by default, nginx may not connect to the inner ports
+			return fault.Of(nginxUnit.failure(err)).
+				WithHint("SELinux may be blocking nginx; run: sudo setsebool -P httpd_can_network_connect on\nthen run planed setup again")
+		}
 		return nginxUnit.failure(err)
 	}
 	s.Say("nginx", "forwards port %s to both services by host name, as configured in %s", portOf(s.want.plane), nginxFile())

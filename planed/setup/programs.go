@@ -103,6 +103,7 @@ func (u unit) copyProgram(ctx context.Context, source string) (copied bool, err 
 	if err := os.Rename(next, u.localProgram()); err != nil {
 		return false, err
 	}
+	relabel(u.localProgram())
 	return true, durable.SyncDir(localPrograms)
 }
 

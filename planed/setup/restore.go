@@ -74,9 +74,9 @@ func Restore(ctx context.Context, o Options, from RestoreOptions) (*Result, erro
 	}
 	ctx, cancel := context.WithTimeout(ctx, partWithin)
 	defer cancel()
-	err = runSteps(ctx, r.checkPresentPlane, r.checkAuditFile, s.readLayout, s.checkUnits, s.checkPorts, s.checkInviteFile,
+	err = runSteps(ctx, r.checkPresentPlane, r.checkAuditFile, r.checkDSNFile, s.readLayout, s.checkUnits, s.checkPorts, s.checkInviteFile,
 		s.installPrograms, r.begin, r.setUnusedAside, r.restoreSettings, r.restoreOptionFiles, r.restorePlane, r.restoreDepot,
-		r.takeLaterURL, r.noteOtherURLs, r.writeInvitation, r.finish,
+		r.takeLaterURL, r.noteOtherURLs, r.writeInvitation, r.finish, r.checkStoreOption,
 		s.readLayout, s.leaveNginx, s.turnOnAudit, s.startPlane, s.startDepot, s.startNginx, s.startBackupTimer)
 	if err != nil {
 		return nil, err
@@ -186,6 +186,28 @@ func (r *restoration) checkAuditFile(context.Context) error {
 		return fmt.Errorf("cannot read the audit log: %w", err)
 	}
 	return nil
+}
+
+// checkDSNFile refuses early, because the restore needs this file to retire the database, after it has stopped the services.
+func (r *restoration) checkDSNFile(context.Context) error {
+	file, _ := datadir.DSNFile(PlaneDir) // the restore reports a damaged record
+	if file == "" || r.unused || r.DatabaseLost || exists(file) {
+		return nil
+	}
+	return fault.New(fault.NotFound, wire.CodeNotFound, "cannot reach the plane's database: %s is missing", file).
+		WithHint("put that file back, or stop all replicas and add --database-lost")
+}
+
+// checkStoreOption keeps the services off while the plane cannot start. A restored store is always a file.
+func (r *restoration) checkStoreOption(ctx context.Context) error {
+	options, err := r.planeOptions(ctx)
+	file := options.get("postgres-dsn-file")
+	if err != nil || file == "" {
+		return err
+	}
+	return fault.New(fault.Refused, wire.CodeConflict, "the data is restored to a file, but the plane's options still name the database in %s", file).
+		WithHint("remove --postgres-dsn-file from the options, or move the store to an empty database with: sudo planed migrate --from %s --postgres-dsn-file %s\n"+
+			"then start the server with: sudo planed setup", PlaneDir, command.Quote(file))
 }
 
 func (s *server) checkNoRestore(context.Context) error {
@@ -354,9 +376,6 @@ func (r *restoration) renewAuditFile(ctx context.Context) error {
 		return err
 	}
 	options, err := readPlaneOptions(ctx, account)
-	if options.get("postgres-dsn-file") != "" {
-		r.Say("plane", "the store is now a file; remove --postgres-dsn-file from the options, or run planed migrate")
-	}
 	sink := options.get("audit-sink")
 	if err != nil || !filepath.IsAbs(sink) {
 		return err

@@ -78,7 +78,8 @@ func Run(ctx context.Context, o Options) (*Result, error) {
 	defer unlock()
 	s := &server{Options: o, sources: map[unit]string{}}
 	err = runSteps(ctx, s.checkNoRestore, s.readLayout, s.checkUnits, s.checkURL, s.checkPorts, s.checkInviteFile, s.checkRecoveryKeyFile, s.checkNotifier,
-		s.installPrograms, s.createPlane, s.leaveNginx, s.turnOnAudit, s.startPlane, s.startDepot, s.startNginx, s.configureNotifier)
+		s.undoable(s.installPrograms, s.createPlane, s.leaveNginx, s.turnOnAudit, s.startPlane, s.startDepot, s.startNginx),
+		s.undoable(s.configureNotifier))
 	if err != nil {
 		return nil, err
 	}

@@ -1,0 +1,147 @@
+package setup
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/system/durable"
+)
+
+// checkpoint is the state of the services before a change. Setup replaces files only by renaming, so a hard link keeps the
+// previous version of each, with its owner, mode and label.
+type checkpoint struct {
+	files        map[unit][]string
+	active       map[unit]bool
+	nginxEnabled bool
+}
+
+func previous(path string) string {
+	return filepath.Join(filepath.Dir(path), "."+filepath.Base(path)+".previous")
+}
+
+// undoable returns a step that runs the given steps. If one of them fails on a working server, it puts the services back as
+// they were, because machines cannot check in while the plane is between two layouts.
+func (s *server) undoable(steps ...func(context.Context) error) func(context.Context) error {
+	return func(ctx context.Context) error {
+		servesMachines := s.plane.URL == s.want.plane && planeUnit.active(ctx)
+		if !servesMachines {
+			return runSteps(ctx, steps...)
+		}
+		before, err := newCheckpoint(ctx)
+		defer before.discard()
+		if err != nil {
+			return fmt.Errorf("cannot save the server's current settings: %w", err)
+		}
+		failure := runSteps(ctx, steps...)
+		if failure == nil {
+			return nil
+		}
+		changed, err := before.restore(context.WithoutCancel(ctx)) // each command has its own deadline
+		if err != nil {
+			return fault.New(fault.Failure, fault.CodeFailure, "%w; machines may be unable to check in, because restoring the previous settings also failed: %w", failure, err).
+				WithHint("%s", fault.Of(err).Hint)
+		}
+		if changed {
+			s.Say("undo", "restored the previous settings; the plane is running at %s", s.want.plane)
+		}
+		return failure
+	}
+}
+
+func newCheckpoint(ctx context.Context) (*checkpoint, error) {
+	c := &checkpoint{
+		files: map[unit][]string{
+			planeUnit: {planeUnit.localProgram(), planeUnit.localFile(), planeDropIn, auditDropIn, notifyDropIn, notifySettings, notifyNetrc},
+			depotUnit: {depotUnit.localProgram(), depotUnit.localFile(), depotSettings},
+			nginxUnit: {nginxFile(), nginxDropIn},
+		},
+		active:       map[unit]bool{},
+		nginxEnabled: nginxUnit.property(ctx, "UnitFileState") == "enabled",
+	}
+	c.discard() // a killed setup leaves its links behind
+	for u, paths := range c.files {
+		c.active[u] = u.active(ctx)
+		for _, path := range paths {
+			if err := os.Link(path, previous(path)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+				return c, err
+			}
+		}
+	}
+	return c, nil
+}
+
+func (c *checkpoint) discard() {
+	for _, paths := range c.files {
+		for _, path := range paths {
+			os.Remove(previous(path))
+		}
+	}
+}
+
+func isChanged(path string) bool {
+	now, errNow := os.Lstat(path)
+	before, errBefore := os.Lstat(previous(path))
+	if errNow != nil || errBefore != nil {
+		return (errNow == nil) != (errBefore == nil)
+	}
+	return !os.SameFile(now, before)
+}
+
+// restore leaves a service alone if it still runs with its previous files. It reports whether it had anything to do.
+func (c *checkpoint) restore(ctx context.Context) (changed bool, _ error) {
+	var errs []error
+	replaced := map[unit]bool{}
+	for _, u := range []unit{planeUnit, depotUnit, nginxUnit} {
+		replaced[u] = slices.ContainsFunc(c.files[u], isChanged)
+		changed = changed || replaced[u] || c.active[u] != u.active(ctx)
+		if replaced[u] && u != nginxUnit { // nginx may serve other sites
+			errs = append(errs, u.control(ctx, "stop"))
+		}
+		for _, path := range c.files[u] {
+			errs = append(errs, restoreFile(path))
+		}
+	}
+	if !changed {
+		return false, nil
+	}
+	errs = append(errs, reloadUnits(ctx))
+	if replaced[nginxUnit] {
+		errs = append(errs, c.restoreNginx(ctx))
+	}
+	for _, u := range []unit{planeUnit, depotUnit} {
+		if c.active[u] {
+			errs = append(errs, await(ctx, func() error { // nginx frees its port a moment after the reload
+				_, err := u.start(ctx)
+				return err
+			}))
+		}
+	}
+	return true, errors.Join(errs...)
+}
+
+func restoreFile(path string) error {
+	if !isChanged(path) {
+		return nil
+	}
+	if _, err := os.Lstat(previous(path)); err != nil {
+		return durable.Remove(path)
+	}
+	return durable.Rename(previous(path), path)
+}
+
+func (c *checkpoint) restoreNginx(ctx context.Context) error {
+	var err error
+	if !c.nginxEnabled {
+		err = nginxUnit.control(ctx, "disable")
+	}
+	if c.active[nginxUnit] {
+		return errors.Join(err, nginxUnit.control(ctx, "reload-or-restart"))
+	}
+	return errors.Join(err, nginxUnit.control(ctx, "stop"))
+}
