@@ -53,6 +53,7 @@ func TestSetupOverSSHContinuesAfterEachStep(t *testing.T) {
 	url := "https://" + h.Addr()
 
 	w.sh(h, "root", "systemd-run --socket-property=ListenStream=443 true; chmod g+w /usr/local/bin")
+	w.sh(h, "root", "mount --bind /var /var && mount -o remount,bind,noexec /var") // as on a hardened host
 	w.fails(9, `"/usr/local/bin" on the host is writable by a non-root account`, setup()...)
 	w.sh(h, "root", "chmod g-w /usr/local/bin")
 	w.fails(9, "--url "+url+":8443", setup("--url", url)...)

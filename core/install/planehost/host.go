@@ -14,8 +14,10 @@ import (
 )
 
 const (
-	// workDir has the ID of the setup. Until the setup ends, it also has the uploaded programs and the secrets.
+	// workDir has the ID of the setup. Until the setup ends, it also has the secrets.
 	workDir = "/var/lib/fleet-setup"
+	// programDir holds the uploaded programs until the setup ends. Hardened hosts mount /var with noexec.
+	programDir = "/usr/local/lib/fleet-setup"
 	// stepTimeout limits one script.
 	stepTimeout = 15 * time.Minute
 )
@@ -23,7 +25,7 @@ const (
 // prelude begins each of root's scripts.
 const prelude = `set -e
 umask 077
-work=` + workDir + ` plane=/var/lib/fleet
+work=` + workDir + ` programs=` + programDir + ` plane=/var/lib/fleet
 lock() { exec 9>>"$work/lock"; flock 9; }
 enter() { mkdir -p "$work"; chmod 711 "$work"; cd "$work"; lock; }
 `
@@ -64,6 +66,7 @@ exposed() {
 }
 refuse_exposed() { found=$(exposed "$1"); [ -z "$found" ] || { echo "exposed $found"; exit; }; }
 refuse_exposed "$work"
+refuse_exposed "$programs"
 [ ! -d "$work" ] || lock
 for dir in /usr/bin /usr/local/bin; do
   refuse_exposed "$dir/planed"
@@ -168,9 +171,14 @@ func (h Host) EnableLinger(ctx context.Context) error {
 	return err
 }
 
+// finishScript also looks for programs in the working directory, where released versions upload them.
+const finishScript = `enter
+rm -f "$1" planed depotd "$programs/planed" "$programs/depotd"
+rmdir "$programs" 2>/dev/null || :`
+
 // Finish deletes the invitation and the uploaded programs.
 func (h Host) Finish(ctx context.Context) error {
-	_, err := hostshell.OutputOf(h.asRoot(ctx, `enter; rm -f "$@"`, inviteFile, "planed", "depotd"))
+	_, err := hostshell.OutputOf(h.asRoot(ctx, finishScript, inviteFile))
 	return err
 }
 

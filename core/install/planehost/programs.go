@@ -12,6 +12,8 @@ import (
 
 // uploadScript unpacks its input as the program $1. gzip verifies the length and the checksum.
 const uploadScript = prelude + `enter
+(umask 022; mkdir -p "$programs")
+cd "$programs"
 rm -f "$1"
 gzip -dc >"$1" || { rm -f "$1"; exit 1; }
 chmod 755 "$1"`
@@ -32,5 +34,5 @@ func (h Host) Upload(ctx context.Context, server *artifact.Artifact) (string, er
 			return "", fmt.Errorf("cannot upload %s: %w", name, err)
 		}
 	}
-	return workDir + "/planed", nil
+	return programDir + "/planed", nil
 }
