@@ -10,6 +10,7 @@ import (
 	"io"
 	"io/fs"
 	"os"
+	"path"
 	"strconv"
 	"strings"
 	"syscall"
@@ -263,6 +264,9 @@ func (w *writeOp) copyMetadata(file *os.File, st fs.FileInfo) error {
 			durable.CopyAttributes(old, file)
 			old.Close()
 		}
+	} else if dir, err := w.files.Tree.OpenFile(parentDir(w.at), os.O_RDONLY|unix.O_DIRECTORY, 0); err == nil {
+		durable.LabelAs(file, dir, path.Base(w.at))
+		dir.Close()
 	}
 	if w.perm != nil {
 		perm = *w.perm

@@ -142,6 +142,8 @@ func place(dir, file *os.File, tmp, name string, mode uint32, mtime int64, old *
 			}
 			was.Close()
 		}
+	} else {
+		durable.LabelAs(file, dir, name)
 	}
 	if mode != 0o600 || old != nil {
 		// The mode is set after own(), because changing the owner clears setuid.

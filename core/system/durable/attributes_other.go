@@ -6,3 +6,6 @@ import "os"
 
 // CopyAttributes does nothing on this system.
 func CopyAttributes(_, _ *os.File) {}
+
+// LabelAs does nothing on this system.
+func LabelAs(_, _ *os.File, _ string) {}

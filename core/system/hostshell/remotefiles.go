@@ -43,6 +43,7 @@ chmod "$2" "$t"
 if [ -f "$1" ] && [ ! -L "$1" ] && cmp -s "$t" "$1"; then echo same; exit 0; fi
 sync "$t" 2>/dev/null || sync
 mv -f "$t" "$1"
+[ ! -e /sys/fs/selinux/enforce ] || PATH=$PATH:/usr/sbin:/sbin restorecon "$1" 2>/dev/null || :
 sync "$d" 2>/dev/null || sync
 echo changed`
 
