@@ -7,12 +7,14 @@ import (
 	"io"
 	"io/fs"
 	"os"
+	"path/filepath"
 	"sync"
 	"time"
 
 	"golang.org/x/sys/unix"
 
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/fapolicyd"
 )
 
 // shimCheck remembers the original digest of the agentd-shim executable, to detect later changes to the file.
@@ -40,6 +42,9 @@ func (m *Manager) Unusable() *wire.Blocker {
 	if e := m.failed.Load(); e != nil && time.Since(e.at) < failureExpiry {
 		f.Detail = e.why
 		f.Remedy = "check the agent's log and the account's process limit"
+		if _, err := os.Stat(fapolicyd.PIDFile); err == nil && fapolicyd.MayHaveCaused(e.why) {
+			f.Remedy = fapolicyd.Hint(filepath.Dir(m.Dir))
+		}
 		return f
 	}
 	return nil

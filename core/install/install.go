@@ -17,6 +17,7 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/core/ssh/hostkey"
+	"fleet.example/fleet/core/system/fapolicyd"
 )
 
 // installer is one install in progress. Each step reads what the steps before it have set.
@@ -89,6 +90,9 @@ func (op *installer) failed(ctx context.Context, step string, err error) error {
 	var f *fault.Error
 	if !errors.As(err, &f) {
 		err = fmt.Errorf("%s: %w", step, err)
+	}
+	if op.inst != nil && fapolicyd.MayHaveCaused(err.Error()) && runsFapolicyd(ctx, op.conn.Conn) {
+		err = fault.Of(err).WithHint("%s", fapolicyd.Hint(op.inst.Dirs.Data))
 	}
 	// If this install replaced a working version, roll back to it. Do not roll back on fault.Refused,
 	// which does not indicate that the new version is broken.

@@ -11,6 +11,7 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/ssh"
 	"fleet.example/fleet/core/system/agentpath"
+	"fleet.example/fleet/core/system/fapolicyd"
 	"fleet.example/fleet/core/system/hostshell"
 	"fleet.example/fleet/plugins/sdk"
 )
@@ -102,5 +103,18 @@ func judgeSELinux(login, env, scope string) (status, detail, remedy string) {
 	case scope == agentpath.System && !strings.Contains(env, ":bin_t"):
 		return wire.StepWarn, "systemd starts the agent through /usr/bin/env, which needs the SELinux type bin_t but has the context " + env, "sudo restorecon /usr/bin/env"
 	}
-	return wire.StepOK, "enforcing, and the account is unconfined; fleet has not been tested with SELinux", ""
+	return wire.StepOK, "enforcing, and the account is unconfined", ""
+}
+
+func runsFapolicyd(ctx context.Context, conn *ssh.Conn) bool {
+	r, err := conn.ReadOnly(ctx, hostshell.Script{Body: `[ -e "$1" ]`, Args: []string{fapolicyd.PIDFile}})
+	return err == nil && r.Exit == 0
+}
+
+// fapolicyd only warns, because the account cannot read the rules, which may already allow the agent.
+func (t *tester) fapolicyd(ctx context.Context, conn *ssh.Conn, dirs agentpath.Dirs) {
+	begin := time.Now()
+	if runsFapolicyd(ctx, conn) {
+		t.add("fapolicyd", wire.StepWarn, begin, "fapolicyd is running, and blocks the agent unless a rule allows "+dirs.Data, fapolicyd.Hint(dirs.Data))
+	}
 }

@@ -60,6 +60,7 @@ func (e *Env) Test(ctx context.Context, hostArg string, flags sshconfig.Flags, b
 	t.sftp(ctx, conn)
 	t.managers(ctx, conn, h, facts, dirs)
 	t.selinux(ctx, conn, scope)
+	t.fapolicyd(ctx, conn, dirs)
 	t.probes(ctx, h, probes)
 	t.artifact(ctx, h, facts)
 	t.forward(ctx, conn, dirs)

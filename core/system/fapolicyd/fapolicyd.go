@@ -1,0 +1,24 @@
+// Package fapolicyd explains failures that fapolicyd causes. By default, that daemon lets unprivileged accounts run only
+// programs from system packages, and execve(2) fails with EPERM for all others. The package never changes its rules.
+package fapolicyd
+
+import (
+	"strings"
+
+	"fleet.example/fleet/core/system/hostshell"
+)
+
+// PIDFile exists while fapolicyd runs. Only root can read the rules, so other accounts cannot tell what they allow.
+const PIDFile = "/run/fapolicyd.pid"
+
+// MayHaveCaused reports whether the text of an error looks like a denial.
+func MayHaveCaused(failure string) bool {
+	return strings.Contains(strings.ToLower(failure), "operation not permitted")
+}
+
+// Hint returns the commands that allow the programs below dir.
+func Hint(dir string) string {
+	rule := hostshell.CommandLine([]string{"echo", "allow perm=any all : dir=" + dir + "/"})
+	return "to let fapolicyd allow the agent's programs, run on the machine: " + rule +
+		" | sudo tee -a /etc/fapolicyd/rules.d/25-fleet.rules && sudo systemctl restart fapolicyd"
+}
