@@ -26,11 +26,7 @@ func TestReleasedProgramsAndDataWork(t *testing.T) { // R4, R34
 func testReleasedProgramsAndDataWork(t *testing.T, release released.Release) {
 	t.Parallel()
 	lab.Need(t)
-	need := release.Need
-	if release == released.Second { // TestDataOfReleaseOpensWhole has the stored data of the later releases
-		need = release.Need
-	}
-	before := newWorldOf(t, need(t).Bin)
+	before := newWorldOf(t, release.Need(t).Bin)
 	h := before.host(lab.HostSpec{})
 	before.install(h, "dana", "box", "--label", "env=prod")
 	before.must("fleet", "wait", "box", "--for", "ready", "--timeout", longTimeout)

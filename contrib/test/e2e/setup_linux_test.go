@@ -206,7 +206,7 @@ func TestSetupAndLoginOnBadDay(t *testing.T) {
 	w.setup(server, 0, "wrote /home/dana/fleet.invite", url+" --new-invitation")
 	second, invite = w.freshLaptop(server)
 	pin := strings.Fields(w.sh(server, "dana", "grep ^ca-pin ~/fleet.invite"))[1]
-	second.bin = released.Third.Need(t).Bin
+	second.bin = released.Latest.Need(t).Bin
 	second.must("fleet", "login", "https://"+server.Addr(), "--ca-pin", pin, "--invite-file", invite, "--key", w.lab.KeyPath())
 	laptop.shows("using the depot", "login", "--invite-file", laptop.dir+"/fleet.invite")
 

@@ -18,6 +18,9 @@ import (
 
 var update = flag.Bool("update", false, "write the golden files")
 
+// Updating reports whether the test runs with -update, and so writes its fixtures.
+func Updating() bool { return *update }
+
 // Text compares a text with testdata/NAME.golden.
 func Text(t *testing.T, name, got string) {
 	t.Helper()

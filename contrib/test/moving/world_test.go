@@ -90,6 +90,7 @@ type world struct {
 	args []string // arguments of planed
 	// planed and agentd are the programs to run, as a path or as a name in bin.
 	planed, agentd string
+	fleet          string // the path of another fleet than the one in bin
 	plane          *process
 	log            programs.Output
 }
@@ -190,6 +191,9 @@ func (w *world) run(stdin, name string, args ...string) (out, errOut string, exi
 	w.t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), patience)
 	defer cancel()
+	if name == "fleet" && w.fleet != "" {
+		name = w.fleet
+	}
 	cmd := exec.CommandContext(ctx, program(name), args...)
 	cmd.Env = w.env
 	var o, e bytes.Buffer
