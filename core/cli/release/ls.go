@@ -184,7 +184,8 @@ func printRemarks(c *command.Call, caller advice.Caller, r planner.Summary, with
 	}
 }
 
-// versionsInUse names the machines of each version that the table does not show.
+// versionsInUse returns a line for each version that machines run instead of their target, because the table shows only
+// targets.
 func versionsInUse(r planner.Summary) (lines []string) {
 	names := map[string][]string{}
 	for _, m := range r.Machines {
@@ -198,7 +199,7 @@ func versionsInUse(r planner.Summary) (lines []string) {
 	return lines
 }
 
-// whereToLook ends the sentence about a version that is not good.
+// whereToLook returns the end of the sentence about a version that is not good, which tells the user what to run next.
 func whereToLook(v *planner.VersionSummary) string {
 	switch {
 	case v.Batch != "":
@@ -209,7 +210,7 @@ func whereToLook(v *planner.VersionSummary) string {
 	return ""
 }
 
-// remedies renders the overview's advice for a release, without the step that leads to this command.
+// remedies returns the same advice for a release as the overview does, minus the suggestion to run fleet release ls.
 func remedies(caller advice.Caller, r planner.Summary) (lines []string) {
 	self := remedy.Look("", "release", "ls", r.Name)
 	for _, item := range advice.ForRelease(caller, r) {

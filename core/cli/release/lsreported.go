@@ -15,7 +15,8 @@ import (
 	"fleet.example/fleet/core/workstation/batch"
 )
 
-// reportedDoc has those fields of listDoc that the plane knows.
+// reportedDoc is the subset of listDoc that the plane alone can supply, for callers that cannot read the team's
+// releases.
 type reportedDoc struct {
 	Schema   string            `json:"schema"`
 	Releases []reportedRelease `json:"releases"`
@@ -35,7 +36,8 @@ type reportedMachine struct {
 	wire.MachineRef
 }
 
-// lacksTeam reports whether a token or a limited key has failed to read the team's releases because it has no access to them.
+// lacksTeam reports whether err means that the caller, a token or a limited key, has no access to the team's releases.
+// fleet release ls then shows what the machines reported instead.
 func lacksTeam(c *factory.Call, err error) bool {
 	codes := []string{"no_team", "no_team_key", "no_depot", "team_not_upgraded"}
 	if !slices.Contains(codes, fault.CodeOf(err)) {

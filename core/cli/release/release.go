@@ -1,4 +1,5 @@
-// Package release has fleet release. Package workstation/release decides what its commands store and submit.
+// Package release implements the fleet release commands. It parses flags and prints results, and leaves the decisions
+// to package workstation/release.
 package release
 
 import (
@@ -46,7 +47,7 @@ A program named fleet-release on your PATH replaces this command.`,
 	}
 }
 
-// windowFlag returns --window for a command whose orders would have the window of their version.
+// windowFlag returns the --window flag for a command whose orders otherwise use the window of their version or machine.
 func windowFlag(w *orderspec.Window) command.Flag {
 	return command.String(&w.Daily, "window", "", "start these orders within `HH:MM-HH:MM`, or at \"any\" time (default: the version's or the machine's window)").SetAnywhere(&w.DailySet)
 }

@@ -28,7 +28,8 @@ func (o *selectOptions) flags() command.Flags {
 	}
 }
 
-// checkedSelection is selection, and in strict mode also rejects a label key that no machine has, and a mistyped exclusion.
+// checkedSelection is like selection, but also checks for typos. In strict mode, it rejects a label key that no machine
+// has, and a mistyped exclusion.
 func (o *selectOptions) checkedSelection(ctx context.Context, c *command.Call, client *batchcmd.Client) (*history.Selection, error) {
 	s, err := o.selection(c.Args[1:])
 	if s == nil || err != nil {
@@ -58,7 +59,7 @@ func (o *selectOptions) selection(words []string) (_ *history.Selection, err err
 	return s, err
 }
 
-// expandNames replaces each range by its names.
+// expandNames expands each range, such as web-[1-3], into its names.
 func expandNames(words []string) (names []string, _ error) {
 	for _, word := range words {
 		expanded, err := nameset.Expand(word)

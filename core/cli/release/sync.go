@@ -105,7 +105,7 @@ machine.`,
 	}
 }
 
-// readAgain sets Again from the flag. releases has the arguments of the command.
+// readAgain parses --again into opts.Again. "releases" holds the command's arguments.
 func (opts *syncOptions) readAgain(releases []string) error {
 	switch {
 	case len(opts.again) == 0:

@@ -23,16 +23,17 @@ type Item struct {
 	Steps    []remedy.Step `json:"steps"`
 }
 
-// Facts is all that the advice rests on. A part that the caller may not read is empty.
+// Facts is the input from which the advice is derived. Parts that the caller may not read are empty.
 type Facts struct {
 	Now      time.Time
 	ClockErr error // see planeclient.Client.WrongClock
 	Caller   Caller
 	Overview wire.Overview
-	// Machines has the machines of the overview's concerns by ID, and also by name if that is unique.
+	// Machines holds the machines that the overview reports problems with, keyed by ID, and also by name if that is
+	// unique.
 	Machines map[string]wire.Machine
 	Hosts    map[string]string // the SSH destinations of those machines, by ID
-	// OpenOrders has open orders of a few machines that are stuck or away, by ID, the latest first.
+	// OpenOrders holds the unfinished orders of a few stuck or absent machines, by machine ID, the latest first.
 	OpenOrders    map[string][]wire.OrderRecord
 	Rotations     map[string]wire.MaterialRotation // by the keys of Overview.Stragglers
 	Tokens        []wire.Token
@@ -40,7 +41,7 @@ type Facts struct {
 	HasDepot      bool
 	Usage         *depot.Usage
 	Team          *Team // nil without a team
-	LacksTeam     bool  // the machines follow a team that this computer does not have
+	LacksTeam     bool  // the machines follow a team that this workstation does not have
 	Releases      []planner.Summary
 	ReleasesErr   error
 	Outdated      staleimages.Names
@@ -86,7 +87,8 @@ func namesOf(places []wire.MachinePlace) (names []string) {
 	return names
 }
 
-// word returns a name or an ID from the plane as an argument. A malformed one becomes a word that every command refuses.
+// word returns a name or ID from the plane for use as an argument in a suggested command. The plane is not trusted, so
+// a malformed value, such as --all, is replaced with a word that every command rejects.
 func word(name string) string {
 	if wire.CheckName(name) != nil && !wire.IsMachineID(name) && !wire.IsOrderID(name) {
 		return "(malformed)"
@@ -102,7 +104,7 @@ func withNames(names []string, args ...string) []string {
 	return args
 }
 
-// Lines renders the item for a person. It does not escape control characters.
+// Lines renders the item for a user. It does not escape control characters.
 func (it Item) Lines() []string {
 	lines := []string{it.Problem}
 	for i, step := range it.Steps {

@@ -9,19 +9,20 @@ import (
 	"fleet.example/fleet/core/workstation/teamdir"
 )
 
-// Caller says what the person or job that asks may do. Its unexported methods return the Step.Who for a kind of command.
+// Caller describes the permissions of the user or job that asks for advice. Its methods admin, member, manager and
+// owner return the Step.Who for a command that needs that role: "" if the caller can run it, and otherwise whom to ask.
 type Caller struct {
 	Name     string // at the plane
 	Role     string // at the plane; empty for a token
-	InTeam   bool   // the computer uses a team
+	InTeam   bool   // the workstation uses a team
 	IsMember bool   // the caller has a key of the team without limits
 	IsAdmin  bool
-	// Members and Admins have the names of the people whom the caller can ask.
+	// Members and Admins have the names of the users whom the caller can ask.
 	Members, Admins []string
-	Limited, Former []string // the people and jobs that have only limited keys, and those that have left
+	Limited, Former []string // the users and jobs that have only limited keys, and those that have left
 }
 
-// NewCaller joins the plane's answer with the team's list, which can be nil.
+// NewCaller combines the caller's identity at the plane with the team's member list. v is nil if there is no team.
 func NewCaller(me wire.Whoami, v *teamdir.View) Caller {
 	c := Caller{Name: me.Name, Role: me.Role, InTeam: v != nil}
 	if v == nil {
@@ -49,7 +50,7 @@ func NewCaller(me wire.Whoami, v *teamdir.View) Caller {
 	return c
 }
 
-// People who act somewhere else.
+// Values of Step.Who for steps that cannot be done from a workstation.
 const (
 	atMachine = "someone with access to the machine"
 	atDepot   = "root on the depot's host"
@@ -62,7 +63,7 @@ func (c Caller) admin() string {
 	return "an administrator (" + someNames(c.Admins, len(c.Admins)) + ")"
 }
 
-// member is for a command that needs a person without limits.
+// member returns the Step.Who for a command that needs full access.
 func (c Caller) member() string {
 	switch {
 	case c.InTeam && !c.IsMember:
@@ -73,7 +74,8 @@ func (c Caller) member() string {
 	return ""
 }
 
-// manager is for a command that changes a machine with this owner, who can be unknown.
+// manager returns the Step.Who for a command that changes a machine. "owner" is the machine's owner, or "" if that is
+// unknown.
 func (c Caller) manager(owner string) string {
 	if c.Role == wire.RoleMember && c.Name != owner {
 		return cmp.Or(owner, "the machine's owner") + " or an operator of the plane"
@@ -88,7 +90,8 @@ func (c Caller) owner() string {
 	return "an owner of the plane"
 }
 
-// assign adapts the steps of an error to the caller. "who" is the Step.Who of the steps that name nobody themselves.
+// assign adapts an error's hints to the caller, by setting who must run each one. "who" is the default for steps that
+// do not say.
 func (c Caller) assign(steps []remedy.Step, who string) (assigned []remedy.Step) {
 	for _, s := range steps {
 		if s.NeedsAdmin {
@@ -97,7 +100,7 @@ func (c Caller) assign(steps []remedy.Step, who string) (assigned []remedy.Step)
 		} else {
 			s.Who = cmp.Or(s.Who, who)
 		}
-		if s.HasPlaceholder { // scripts rely on a command that works as printed
+		if s.HasPlaceholder { // scripts expect Command to work as printed, so move this one into the text
 			s.Text = remedy.Fix(s.Text).WithLine(s.Command).Sentence()
 			s.Command = ""
 		}

@@ -1,11 +1,12 @@
-// Package advice turns what has gone wrong into the steps that end it. fleet prints the result as its overview.
+// Package advice turns problems into the steps that fix them. fleet prints the result as its overview.
 //
-// The invariant: each item has a step that ends it. The command of a step works as printed for the caller, without SSH
-// unless the machine has a link, or else the step says who must act. The steps go from harmless to destructive, and a step
-// that loses anything says what. No step rests on a copy of the team's directory that is known to be out of date.
+// The invariant: every item has a step that resolves it. A step's command works as printed for the caller, and needs no
+// SSH unless the machine has a link. If the caller cannot run it, the step says who can. Steps are ordered from harmless
+// to destructive, and a destructive step says what is lost. No step relies on a copy of the team directory that is known
+// to be out of date.
 //
-// Names come from the plane, so commands quote them, and the plane cannot make one a flag or a pattern. A machine's own
-// remedy is only text, and names its author.
+// Names come from the plane, which is not trusted, so they are validated and quoted, and cannot become a flag or a
+// pattern. A fix that a machine suggests is shown only as text, attributed to that machine.
 //
-// The package takes values and returns values. It reads and prints nothing.
+// The package does no I/O: it takes values and returns values.
 package advice

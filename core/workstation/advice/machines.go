@@ -29,11 +29,11 @@ func Concerns(doc wire.Overview) []wire.Concern {
 	}, func(c wire.Concern) bool { return c.Count == 0 })
 }
 
-// subject is the machine that the steps of a concern are for. Once it is well, the next one takes its place.
+// subject is the one machine that a problem's steps are written for. Once it is fixed, the next overview picks another.
 type subject struct {
 	wire.Machine
-	arg  string // names it in a command
-	id   string // names it in a command that destroys something
+	arg  string // its name, or its ID if the name is not unique
+	id   string // its ID, for destructive commands
 	who  string // the Step.Who for changing it
 	host string // its SSH destination, or ""
 }
@@ -47,7 +47,8 @@ func (f *Facts) subjectAt(place wire.MachinePlace) subject {
 	return m
 }
 
-// concernSteps has the steps for one machine with a concern. A kind without an entry only gets the command that lists its machines.
+// concernSteps maps each kind of problem to the function that returns the steps for one machine. Other kinds get only
+// the command that lists their machines.
 var concernSteps = map[string]func(*Facts, subject) []remedy.Step{
 	wire.ConcernBehind:  (*Facts).behind,
 	wire.ConcernMTLS:    (*Facts).mtlsUnreachable,
@@ -84,7 +85,8 @@ func (f *Facts) machines() (items []Item) {
 	return items
 }
 
-// stoppedChecks returns the state of unhealthy machines if a check has stopped on one of them, and otherwise "".
+// stoppedChecks returns a description for the unhealthy machines if a health check has stopped on one of them, as
+// opposed to failing. Otherwise it returns "".
 func (f *Facts) stoppedChecks(c wire.Concern) string {
 	var warnings, stopped int
 	for _, place := range c.First {
@@ -108,7 +110,8 @@ func (f *Facts) stoppedChecks(c wire.Concern) string {
 	return "with a stopped health check"
 }
 
-// stepsFor prefers a machine that is present, because no command reaches the others.
+// stepsFor returns the steps for one of the machines with a problem. It prefers one that is online, because no command
+// can reach the others.
 func (f *Facts) stepsFor(c wire.Concern) []remedy.Step {
 	i := slices.IndexFunc(c.First, func(p wire.MachinePlace) bool { return f.Machines[p.ID].Presence == wire.Present })
 	m := f.subjectAt(c.First[max(i, 0)])
@@ -124,13 +127,14 @@ func (f *Facts) stepsFor(c wire.Concern) []remedy.Step {
 	return concernSteps[c.Kind](f, m)
 }
 
-// deletion names the machine by its ID, because a later machine can get the same name.
+// deletion returns the step that deletes a machine. The command uses the ID, because by the time it runs, another
+// machine may have the name.
 func deletion(name, id, who string) remedy.Step {
 	return remedy.Remove("if "+name+" is gone for good", "delete", id).By(who).
 		Destroying("its labels, events, waiting orders and access; it would have to join again")
 }
 
-// furtherSilence is how many more days the advice lets a machine be away. After them, it needs attention again.
+// furtherSilence is how many more days of absence the suggested label allows, before fleet reports the machine again.
 const furtherSilence = 30
 
 func (f *Facts) absent(m subject) (steps []remedy.Step) {
@@ -206,7 +210,8 @@ func (f *Facts) neverChecked(m subject) []remedy.Step {
 // canConnect reports whether a command gets to the machine's agent, over SSH or through the built-in depot.
 func (f *Facts) canConnect(m subject) bool { return m.host != "" || f.CanMeet }
 
-// connecting returns the arguments of such a command. Only a terminal chooses the depot by itself.
+// connecting returns the arguments for a command that connects to the machine. Without a link, it adds --via-depot,
+// because fleet relays automatically only in a terminal.
 func (m subject) connecting(verb string) []string {
 	if m.host == "" {
 		return []string{verb, m.arg, "--via-depot"}
@@ -305,7 +310,7 @@ func (f *Facts) unhealthyIn(r planner.Summary, in planner.MachineSummary, m subj
 	return steps, false
 }
 
-// lacksEntry reports whether a machine refuses every new version until a member gives its entry again.
+// lacksEntry reports whether a machine cannot get a new version until a member sends its per-machine file again.
 func lacksEntry(m planner.MachineSummary) bool { return m.Remedy == planner.RemedyEach }
 
 func (f *Facts) keptFromDepot(m subject) []remedy.Step {

@@ -58,7 +58,8 @@ func (f *Facts) failures() Item {
 	return it
 }
 
-// retryFor is how long the command of a batch is kept. A failure can need attention for longer.
+// retryFor is how long a batch can be retried, because its command is kept only that long. Its failure can be reported
+// for longer.
 const retryFor = 30 * 24 * time.Hour
 
 func (f *Facts) failedBatch(b wire.FailedBatch) []remedy.Step {
@@ -90,7 +91,7 @@ func (f *Facts) failedBatch(b wire.FailedBatch) []remedy.Step {
 		retry = remedy.Fix("to repeat the removal", "release", "sync", "--failed").By(f.Caller.member())
 	case b.Single, b.Release != nil, slices.Contains(f.Caller.Former, b.Submitter): // a machine that lacks its version has its own item
 		return []remedy.Step{show}
-	case wire.IsTeamSync(b.Kind, b.ID) && f.Team != nil: // a retry would bring an old list
+	case wire.IsTeamSync(b.Kind, b.ID) && f.Team != nil: // a retry would send an outdated member list
 		return []remedy.Step{show, remedy.Fix("after fixing the cause", "team", "sync").By(f.Caller.member())}
 	case f.Now.Sub(b.EndedAt.Time) > retryFor:
 		show.Text += ", too old to retry"

@@ -12,10 +12,10 @@ import (
 	"fleet.example/fleet/core/text/phrase"
 )
 
-// FullDepot is the percentage from which the depot, or a share of it, needs attention.
+// FullDepot is the percentage of the depot, or of one key's share of it, at which fleet warns that it is filling up.
 const FullDepot = 75
 
-// declared returns the problems whose text and steps are in alertkind.Kinds.
+// declared returns the problems that alertkind.Kinds fully describes, with their text and steps.
 func (f *Facts) declared() (items []Item) {
 	for _, kind := range alertkind.Kinds {
 		teamKnowsMore := kind.Name == alertkind.KeyEnds && f.Team != nil

@@ -17,7 +17,7 @@ import (
 )
 
 func (f *Facts) releases() (items []Item) {
-	if f.ReleasesErr != nil && f.ClockErr == nil && (f.Team == nil || f.Team.ExchangeErr == nil) { // otherwise the cause has its item
+	if f.ReleasesErr != nil && f.ClockErr == nil && (f.Team == nil || f.Team.ExchangeErr == nil) { // otherwise another item already reports the cause
 		items = append(items, f.failure("release_unreadable", "cannot read the releases", f.ReleasesErr, "release", "ls"))
 	}
 	for _, r := range f.Releases {
@@ -45,7 +45,8 @@ func ForRelease(caller Caller, r planner.Summary) []Item {
 	return items
 }
 
-// untried returns an item for each unproven version that is the only version of some machines, unless one is about to try it.
+// untried returns an item for each unproven version that some machines are missing, and that no machine has an order
+// for. Such a version can never become good by itself.
 func (f *Facts) untried(r planner.Summary) (items []Item) {
 	for _, ring := range r.Rings {
 		if ring.State != history.Unproven || ring.Counts.Behind == 0 || ring.HasOpenOrders {
@@ -61,7 +62,8 @@ func (f *Facts) untried(r planner.Summary) (items []Item) {
 	return items
 }
 
-// foreignEntries returns the items for the machines that still have the secret of a name or label that they have lost.
+// foreignEntries returns the items for machines that still have the per-machine file for a name or label that they no
+// longer have.
 func (f *Facts) foreignEntries(r planner.Summary) (items []Item) {
 	var withEntry, without []string
 	for _, m := range r.Machines {
@@ -103,7 +105,8 @@ func (f *Facts) unfinished(r planner.Summary) (items []Item) {
 	return items
 }
 
-// halted returns an item for each version whose orders wait because it is unhealthy everywhere.
+// halted returns an item for each version whose orders the plane is holding, because its health check fails on every
+// machine that has it.
 func (f *Facts) halted(r planner.Summary) (items []Item) {
 	who := f.Caller.member()
 	for _, halt := range r.Halts {
@@ -126,7 +129,8 @@ func (f *Facts) halted(r planner.Summary) (items []Item) {
 	return items
 }
 
-// failure returns the item for an error of the depot, with its whole cause. "again" is a command that asks once more.
+// failure returns the item for an error from the depot, including its cause. "again" holds the arguments of a command
+// that tries again.
 func (f *Facts) failure(kind, what string, err error, again ...string) Item {
 	cause := fault.Of(err)
 	it := item(kind, what+": "+cause.Msg)
@@ -159,8 +163,8 @@ func (f *Facts) stoppedRelease(r planner.Summary) Item {
 	return it
 }
 
-// offVersion returns the items for the machines that are not at their good version, and have no order on its way. Nobody can
-// dismiss them.
+// offVersion returns the items for machines that are not at their good version, and have no pending order. Unlike
+// failed orders, these cannot be dismissed.
 func (f *Facts) offVersion(r planner.Summary) (items []Item) {
 	byRemedy := map[string][]string{}
 	var hindered []planner.MachineSummary
@@ -170,14 +174,15 @@ func (f *Facts) offVersion(r planner.Summary) (items []Item) {
 		case m.ForeignEntry != "" && m.Remedy == planner.RemedySync && m.Obstacle == nil: // foreignEntries has the same step
 		case m.Obstacle == nil:
 			byRemedy[m.Remedy] = append(byRemedy[m.Remedy], m.Name)
-		case m.Obstacle.Code != planner.CodeUnjoined: // the plane reports a machine that has never checked
+		case m.Obstacle.Code != planner.CodeUnjoined: // the plane reports a machine that has never checked in
 			hindered = append(hindered, m)
 		}
 	}
 	who := f.Caller.member()
 	show := remedy.Look("", "release", "ls", r.Name)
 	publish := remedy.Fix("or publish a new version of " + r.Name).By(who)
-	// A sync with --each refuses to change lost entries, and any sync fails while a machine is hindered.
+	// List these problems first, because they block the plain sync below: --each alone does not replace a lost file,
+	// and any sync fails while a machine has an obstacle.
 	if names := byRemedy[planner.RemedyEach]; names != nil {
 		again := "fleet release sync " + r.Name + " --again " + strings.Join(names, " --again ")
 		items = append(items, about("release_each_lost", "cannot get the next version of "+r.Name, names,
@@ -219,7 +224,8 @@ func (f *Facts) offVersion(r planner.Summary) (items []Item) {
 	return items
 }
 
-// hindered returns the item for machines to which a sync cannot give their version, with the steps for the first one.
+// hindered returns the item for machines that a sync cannot help (see planner.MachineSummary.Obstacle), with the steps
+// for the first one.
 func (f *Facts) hindered(name string, machines []planner.MachineSummary) Item {
 	var names []string
 	for _, m := range machines {
@@ -261,7 +267,8 @@ func (f *Facts) emptyUntilWindow(r planner.Summary) []Item {
 		remedy.Accept("if the window opens soon enough, do nothing"), f.stepBeforeWindow(r.Name, empty...))}
 }
 
-// stepBeforeWindow returns the step for machines that cannot wait for the window of their orders. Its text fits the first one.
+// stepBeforeWindow returns the step that installs a release on these machines now, instead of in their window. Its text
+// describes the first machine.
 func (f *Facts) stepBeforeWindow(name string, machines ...planner.MachineSummary) remedy.Step {
 	first := machines[0]
 	text := fmt.Sprintf("to install %s now, outside its window %s", first.Windowed.Release.Version, first.Windowed.Window)

@@ -17,24 +17,25 @@ import (
 	"fleet.example/fleet/core/workstation/team"
 )
 
-// Team is what this computer knows of its team.
+// Team is what this workstation knows of its team.
 type Team struct {
 	team.Remains
 	Dir   string
-	InGit bool // people bring the directory up to date, and not the depot
-	// ExchangeErr is why the depot has not brought the directory up to date.
+	InGit bool // the directory is shared through git, not through the depot
+	// ExchangeErr is the error from synchronizing the team directory with the depot, if any.
 	ExchangeErr error
 	Unsaved     int // changes that are not signed yet
 	Unstored    int // signed files that the depot lacks
 	Ignored     []string
 	Forked      bool
 	KeyAdvice   string // see localstate.Dirs.TeamKeyAdvice
-	Unsealed    int    // computers that lack the team's key
+	Unsealed    int    // workstations that lack the team's key
 	Ending      []team.KeyEnd
 	LastRemoval time.Time // when the latest key was removed
 }
 
-// MachineWords returns the names and IDs that Facts.Machines should have for the team's items. t can be nil.
+// MachineWords returns the names and IDs of the machines that the caller must look up for Facts.Machines, so that the
+// team's items can be built. t can be nil.
 func (t *Team) MachineWords() (words []string) {
 	if t == nil {
 		return nil
@@ -52,7 +53,8 @@ func sortedOnce(names []string) []string {
 	return slices.Compact(slices.SortedFunc(slices.Values(names), nameset.Compare))
 }
 
-// namesNotAtPlane returns the machines of the item not_at_plane, or nil if a difference proves nothing.
+// namesNotAtPlane returns the machines that are in the team directory but not at the plane. It returns nil if the
+// directory is out of date or has unsaved changes, because the difference then means nothing.
 func (t *Team) namesNotAtPlane() (names []string) {
 	if t.ExchangeErr != nil || t.Unsaved > 0 {
 		return nil
@@ -63,7 +65,8 @@ func (t *Team) namesNotAtPlane() (names []string) {
 	return names
 }
 
-// withoutEach removes one name for each of the others, because two machines can have the same name.
+// withoutEach removes one occurrence of each of "others" from "names". It keeps further occurrences, because two
+// machines can have the same name.
 func withoutEach(names, others []string) []string {
 	names = slices.Clone(names)
 	for _, other := range others {
@@ -88,7 +91,8 @@ func (f *Facts) team() []Item {
 	return items
 }
 
-// afterPull puts the step first that ends most differences in a team with git.
+// afterPull puts git pull before the steps if the team shares its directory through git, because that resolves most
+// differences.
 func (f *Facts) afterPull(steps ...remedy.Step) []remedy.Step {
 	if !f.Team.InGit {
 		return steps
@@ -125,7 +129,7 @@ func (f *Facts) removals() (items []Item) {
 	admin := f.Caller.admin()
 	sync := remedy.Fix("", "team", "sync").By(f.Caller.member())
 	for _, key := range f.Team.FormerKeys {
-		obeying = slices.Concat(obeying, key.Still, withoutEach(key.Maybe, f.Team.namesNotAtPlane())) // no sync reaches those
+		obeying = slices.Concat(obeying, key.Still, withoutEach(key.Maybe, f.Team.namesNotAtPlane())) // a sync cannot reach machines that the plane does not have
 		keep := remedy.Accept("only if the key was not stolen and should stay there", "team", "sync", "--keep", key.Fingerprint).By(admin)
 		if len(key.Logins) > 0 {
 			items = append(items, about("removed_login", "with "+key.Person+"'s removed key in authorized_keys", key.Logins,
@@ -151,8 +155,9 @@ func (f *Facts) removals() (items []Item) {
 	return items
 }
 
-// dropKey returns the steps for machines that may accept a removed key. A sync is not enough for one that is away, and
-// adds nothing if the list waits for all of them.
+// dropKey returns the steps for machines that may still accept a removed key. It omits the sync if the new member list
+// is already queued for all of them. An absent machine gets further steps, because it must come online to receive the
+// list.
 func (f *Facts) dropKey(names []string, sync remedy.Step) (steps []remedy.Step) {
 	lacking := slices.DeleteFunc(slices.Clone(names), f.awaitsList)
 	if len(lacking) < len(names) && !slices.ContainsFunc(lacking, f.knowsOrdersOf) {
@@ -182,7 +187,8 @@ func (f *Facts) away(name string) (wire.Machine, bool) {
 	return m, known && isExact && isAway
 }
 
-// awaitsList reports whether a machine is away, and has a waiting sync from after the last removal.
+// awaitsList reports whether a machine is offline, and a member list from after the last key removal is already queued
+// for it.
 func (f *Facts) awaitsList(name string) bool {
 	m, isAway := f.away(name)
 	return isAway && slices.ContainsFunc(f.OpenOrders[m.ID], func(o wire.OrderRecord) bool {
@@ -190,13 +196,15 @@ func (f *Facts) awaitsList(name string) bool {
 	})
 }
 
-// knowsOrdersOf reports whether a false awaitsList is certain. fleet reads the orders of only a few machines.
+// knowsOrdersOf reports whether a false result from awaitsList can be trusted for this machine. It may not be, because
+// fleet fetches the orders of only a few absent machines.
 func (f *Facts) knowsOrdersOf(name string) bool {
 	m, isAway := f.away(name)
 	return m.ID != "" && (!isAway || slices.Contains(f.AwayWithRemovedKey(), m.ID))
 }
 
-// AwayWithRemovedKey returns the IDs of the first machines that are away and may accept a removed key. Machines must be set.
+// AwayWithRemovedKey returns the IDs of the first few offline machines that may still accept a removed key. f.Machines
+// must be set.
 func (f *Facts) AwayWithRemovedKey() (ids []string) {
 	if f.Team == nil {
 		return nil
@@ -222,7 +230,7 @@ func (f *Facts) lock(key team.FormerKey) remedy.Step {
 	return remedy.Remove("", "person", "lock", word(key.Plane)).By(f.Caller.owner()).Destroying("that user's logins, tokens and waiting orders")
 }
 
-// furtherMonths is how much longer the advice lets a key last.
+// furtherMonths is how many months the suggested command adds to a key that is about to expire.
 const furtherMonths = 6
 
 func (f *Facts) keys() (items []Item) {
@@ -240,7 +248,7 @@ func (f *Facts) keys() (items []Item) {
 		extend.Command = key.ExtendCommand(key.Until.Local().AddDate(0, furtherMonths, 0))
 		it := item("key_ends", fmt.Sprintf("%s's key expires at %s", key.Name, printable.Time(key.Until.Time)),
 			remedy.Accept("if access should expire then, do nothing"), extend)
-		if !key.OneOfSeveral && !slices.Contains(f.Caller.Members, key.Name) { // the person would lose the other keys too
+		if !key.OneOfSeveral && !slices.Contains(f.Caller.Members, key.Name) { // the user would lose the other keys too
 			it.Steps = append(it.Steps, remedy.Remove("to revoke it now", "team", "rm", key.Name).By(admin).Destroying(key.Name+"'s access and waiting orders"))
 		}
 		items = append(items, it)
@@ -298,8 +306,8 @@ func (f *Facts) differences() (items []Item) {
 	return items
 }
 
-// finishApproval returns the steps that bring a machine into the team. After an interrupted approval, "save" does not, and
-// only the approver's computer has the command that does.
+// finishApproval returns the steps that add a machine to the team. Normally that is "save". If fleet approve was
+// interrupted, it must be run again instead, and only the approver's workstation knows its arguments.
 func (f *Facts) finishApproval(m subject, save remedy.Step) []remedy.Step {
 	for _, code := range slices.Sorted(maps.Keys(f.Approvals)) {
 		a := f.Approvals[code]

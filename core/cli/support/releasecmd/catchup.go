@@ -23,7 +23,8 @@ import (
 	"fleet.example/fleet/core/workstation/release/planner"
 )
 
-// CatchUp holds the flags of a command that adds machines to releases, and collects those machines.
+// CatchUp queues release orders on behalf of a command that adds or changes machines, such as fleet approve or fleet
+// label. The command calls Add for each machine, and then Leave.
 type CatchUp struct {
 	Skip, WithEach bool
 	// ShowsPlan prints the plan of each release that changes.
@@ -32,9 +33,9 @@ type CatchUp struct {
 	Labels *wire.LabelRequest
 	// FormerName is set if the command renamed the machine.
 	FormerName string
-	// DryRun means that Leave only says what it would do after that change.
+	// DryRun makes Leave only report what it would do once Labels is applied.
 	DryRun bool
-	// AwaitJoin, if set, waits for the first check of the machines. Until then, the plane takes their agents for too old.
+	// AwaitJoin, if set, waits for the machines' first check-in. Until then, the plane reports their agents as too old.
 	AwaitJoin func(context.Context)
 
 	mu          sync.Mutex
@@ -53,7 +54,8 @@ func (o *CatchUp) Add(machine string) {
 	o.machines[machine] = true
 }
 
-// NoteReinstall remembers the versions of the old machine that a command deletes in favor of a new one. It is safe for concurrent use.
+// NoteReinstall records which versions the old machine had, when a command deletes it and installs a new machine in its
+// place. See planner.Request.Reinstalled. It is safe for concurrent use.
 func (o *CatchUp) NoteReinstall(machine string, old wire.Machine) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -75,8 +77,8 @@ func (o *CatchUp) Flags() command.Flags {
 	}
 }
 
-// Leave saves the team's entries, and leaves the orders that the added machines lack. It writes only to standard
-// error. The command has done its own work, so a failure is only a warning.
+// Leave saves the command's changes to the team directory, and queues the release orders that the added machines need.
+// It writes only to standard error. The command's own work has already succeeded, so a failure here is only a warning.
 func (o *CatchUp) Leave(ctx context.Context, c *factory.Call, via reach.Reach) {
 	onlyWarns := o.Skip && o.FormerName != "" // a rename can drop a release at the next sync
 	skips := o.Skip && !onlyWarns
@@ -106,7 +108,8 @@ func lacksNewAgent(s release.Step) bool {
 		slices.ContainsFunc(s.Missed, func(m planner.Miss) bool { return m.Error.Code == tooold.CodeAgent })
 }
 
-// keepWithEach adds --with-each to the command that adds a missing entry. Without it, that command would leave no order.
+// keepWithEach appends --with-each to the hints for adding a missing per-machine file. The user passed that flag, and
+// without it the suggested command would create no order for a machine that has not joined.
 func keepWithEach(steps []release.Step) {
 	for _, s := range steps {
 		for i, m := range s.Missed {
@@ -124,7 +127,7 @@ func (o *CatchUp) sync(ctx context.Context, c *factory.Call, via reach.Reach) ([
 	}
 	dryRun := o.DryRun
 	if !dryRun && teamautosave.SaveNow(ctx, c, p) != nil {
-		return nil, nil // teamautosave.Around tries again, and says why the team lacks the change
+		return nil, nil // teamautosave.Around tries again, and reports the error
 	}
 	client, err := batchcmd.Open(c, via, "")
 	if err != nil {
@@ -160,7 +163,7 @@ func (o *CatchUp) sync(ctx context.Context, c *factory.Call, via reach.Reach) ([
 	return b.Sync(ctx, opts)
 }
 
-// Changes returns what the plans of Leave do to the machine with this ID. It needs ShowsPlan.
+// Changes returns the release changes that Leave planned for the machine with this ID. It requires ShowsPlan.
 func (o *CatchUp) Changes(machine string) []wire.FieldChange { return o.changes[machine] }
 
 func (o *CatchUp) addChanges(plan *planner.Preview) {
@@ -180,10 +183,10 @@ func (o *CatchUp) addChanges(plan *planner.Preview) {
 // Noting says how NoteSteps describes the steps.
 type Noting struct {
 	DryRun   bool
-	Withheld bool // also name the machines whose entries are withheld
+	Withheld bool // also name the machines whose secrets are withheld
 }
 
-// NoteSteps tells a person what a Sync has done. It prints nothing for no steps.
+// NoteSteps tells a user what a Sync has done. It prints nothing for no steps.
 func NoteSteps(c *command.Call, steps []release.Step, how Noting) {
 	for _, s := range steps {
 		what := s.Release + "=" + s.Version

@@ -13,8 +13,9 @@ import (
 // maxAttempts limits how often a command starts while colleagues keep changing the team.
 const maxAttempts = 4
 
-// WithClient calls use() with a client for orders. If a change of the team's list keeps use() from sealing, it fetches
-// the list and starts again, so that the new list decides all rights and readers. A command seals before it submits orders.
+// WithClient calls use() with a client for orders. If use() fails because a colleague just changed the member list,
+// WithClient fetches the new list and calls use() again, so that the new list decides who may sign and decrypt.
+// Repeating is safe, because that failure happens while encrypting, before any order is submitted.
 func WithClient(c *factory.Call, via reach.Reach, signKey string, use func(*batchcmd.Client) error) error {
 	for attempt := 1; ; attempt++ {
 		client, err := batchcmd.Open(c, via, signKey)

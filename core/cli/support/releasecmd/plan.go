@@ -75,7 +75,7 @@ func showChanges(c *command.Call, plan *planner.Preview) {
 	}
 }
 
-// headOf returns the first column of a plan's line.
+// headOf returns the first column of a line in a plan, such as "v1 -> v2".
 func headOf(e planner.Effect) string {
 	switch e.Action {
 	case planner.Installs, planner.Leaves:
@@ -86,7 +86,7 @@ func headOf(e planner.Effect) string {
 	return string(e.Action)
 }
 
-// Foretell returns an error if the real command would fail for some machines. It ends a dry run.
+// Foretell returns the result of a dry run: an error if the real command would fail for some machines.
 func Foretell(plan *release.Plan) error {
 	failed := slices.DeleteFunc(slices.Clone(plan.Outcomes), func(o planner.Outcome) bool { return o.Err == nil })
 	if len(failed) == 0 {

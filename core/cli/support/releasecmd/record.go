@@ -11,7 +11,8 @@ import (
 	"fleet.example/fleet/core/workstation/release"
 )
 
-// These limit how long a depot can delay the removal of a machine or a key. Writing can need touches of a security key.
+// These limit how long a slow depot can delay the removal of a machine or a key. Writing gets longer, because the user
+// may have to touch a security key.
 const (
 	readWithin  = 10 * time.Second
 	writeWithin = 30 * time.Second

@@ -48,7 +48,8 @@ func Follow(ctx context.Context, client *batchcmd.Client, book *release.Book, se
 	return client.Follow(ctx, report, sent.Batch, sent.Members, how.Detach)
 }
 
-// noteExpiry says when the orders expire. That is weeks away, so a terminal shows it only with -v.
+// noteExpiry tells the user when the orders expire. That is usually weeks away, so in a terminal it is shown only with
+// -v.
 func noteExpiry(c *command.Call, sent release.Sent) {
 	i := slices.IndexFunc(sent.Members, func(m batch.Member) bool { return m.Err == nil })
 	isDetail := command.IsTerminal(c.Stderr) && !cmdflags.GlobalsOf(c).Verbose
@@ -84,8 +85,8 @@ func ListIfAny(ctx context.Context, c *factory.Call, p *localstate.Plane) ([]pla
 	return release.ListIfAny(ctx, client.Batches)
 }
 
-// AcceptLoss lets the releases go on from what a restored depot has. A failure is only a warning, because the server must
-// open all the same, and a release with a gap stays stopped.
+// AcceptLoss lets the releases continue from what a restored depot has. A failure is only a warning: the restore must
+// finish anyway, and a release with a gap safely stays stopped.
 func AcceptLoss(ctx context.Context, c *factory.Call, signKey string, backupAt time.Time) {
 	err := WithClient(c, reach.OverLinks(), signKey, func(client *batchcmd.Client) error {
 		book, err := release.OpenIfAny(ctx, client.Batches)
