@@ -34,7 +34,13 @@ func guardedServer(t *testing.T, l limits, h http.Handler) (g *guard, dial func(
 	done := make(chan struct{}, 2)
 	go func() { srv.Serve(g.listen(accept)); done <- struct{}{} }()
 	go func() { g.run(ctx); done <- struct{}{} }()
-	t.Cleanup(func() { cancel(); srv.Close(); <-done; <-done })
+	t.Cleanup(func() {
+		cancel()
+		srv.Close()
+		<-done
+		<-done
+		time.Sleep(time.Second) // in the bubble's time: net/http keeps a goroutine for 500 ms after it closes a connection with unread input
+	})
 	return g, func() net.Conn {
 		client, server := net.Pipe()
 		accept <- server
@@ -200,7 +206,7 @@ func TestLongHeadersCountAsSeveralConnections(t *testing.T) {
 		time.Sleep(2 * guardEvery)
 		for range g.most / 2 {
 			c := dial()
-			go io.WriteString(c, "GET / HTTP/1.1\r\n"+strings.Repeat("a:\n", 5000))
+			go io.WriteString(c, "GET / HTTP/1.1\r\n"+strings.Repeat("a:"+strings.Repeat("x", 35)+"\n", 400)) // Go 1.27 rejects more than 500 lines by itself
 			synctest.Wait()
 		}
 		g.mu.Lock()
