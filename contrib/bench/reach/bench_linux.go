@@ -10,6 +10,7 @@
 //   - sudo: commands as root on one and on many hosts, compared with the same tools and sudo
 //   - links: commands among few and many links
 //   - copies: copies of large and small files
+//   - gigabyte: only the large file, without added delay
 //   - copybytes: the bytes that copies send, compared with rsync -z
 //   - watches: reports of changed files
 //   - sessions: session starts, memory of session hosts, keystrokes and output
@@ -70,7 +71,7 @@ func run(ctx context.Context, bin, part string, size manySize) error {
 		name string
 		do   func(context.Context, *bench) error
 	}{{"warm", warm}, {"connect", connect}, {"trips", trips}, {"jumps", jumps}, {"many", size.measure}, {"sudo", size.throughSudo},
-		{"links", links}, {"copies", copies}, {"copybytes", copyBytes}, {"watches", watches}, {"sessions", sessions}, {"distance", distance}, {"orders", orders}, {"meetings", meetings}} {
+		{"links", links}, {"copies", copies}, {"gigabyte", gigabyte}, {"copybytes", copyBytes}, {"watches", watches}, {"sessions", sessions}, {"distance", distance}, {"orders", orders}, {"meetings", meetings}} {
 		if part != "" && part != p.name {
 			continue
 		}

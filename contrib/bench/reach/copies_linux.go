@@ -25,6 +25,15 @@ const (
 // connection that is already open.
 func copies(ctx context.Context, b *bench) error { return withCopier(ctx, b, timeCopies) }
 
+func gigabyte(ctx context.Context, b *bench) error {
+	return withCopier(ctx, b, func(c copier, _ *wan.Proxy) error {
+		if err := c.make(); err != nil {
+			return err
+		}
+		return c.large(0)
+	})
+}
+
 // withCopier installs a host behind a proxy, opens the connections of fleet and ssh to it, and calls measure.
 func withCopier(ctx context.Context, b *bench, measure func(copier, *wan.Proxy) error) (err error) {
 	h, err := b.lab.Host(ctx, lab.HostSpec{Name: "box", Accounts: []lab.Account{{Name: "dana", HomeBytes: 4 << 30}}})
@@ -101,11 +110,13 @@ func (c copier) large(rtt time.Duration) error {
 	if rtt > 0 {
 		rounds = 1 // one round is enough, because each copy takes minutes and the delay makes the times stable
 	}
+	// fleet cp flushes its copy, and scp does not. Each line therefore ends when the copy is on the disk.
+	flushThere, flushHere := " && ssh -F "+c.file+" box sync new", " && sync "+back
 	return turnsApart(rounds, c.clean,
-		c.line("scp of 1 GiB to the host"+at, "scp", "-qF", c.file, file, "box:new"),
-		c.line("fleet cp of 1 GiB to the host"+at, "fleet", "cp", file, "box:new"),
-		c.line("scp of 1 GiB from the host"+at, "scp", "-qF", c.file, "box:large", back),
-		c.line("fleet cp of 1 GiB from the host"+at, "fleet", "cp", "box:large", back))
+		c.line("scp of 1 GiB to the host"+at, "sh", "-c", "scp -qF "+c.file+" "+file+" box:new"+flushThere),
+		c.line("fleet cp of 1 GiB to the host"+at, "sh", "-c", "fleet cp "+file+" box:new"+flushThere),
+		c.line("scp of 1 GiB from the host"+at, "sh", "-c", "scp -qF "+c.file+" box:large "+back+flushHere),
+		c.line("fleet cp of 1 GiB from the host"+at, "sh", "-c", "fleet cp box:large "+back+flushHere))
 }
 
 func (c copier) small(name string, n int, rtt time.Duration) error {
