@@ -20,21 +20,22 @@ var (
 )
 
 const (
-	// SmallBatch is the largest batch whose machines are invited to ask again after Soon.
+	// SmallBatch is the size of the largest batch whose machines the plane tells to poll again after Soon, instead of
+	// waiting for their next check-in. The code calls that inviting them.
 	SmallBatch = 10
 	// Soon is how long an invited machine waits between its claims.
 	Soon = wire.MinNextS * time.Second
-	// InvitedFor is how long a machine is invited after it has claimed or ended an order of a small batch.
+	// InvitedFor is how long the plane keeps inviting a machine after it claimed or finished an order of a small batch.
 	InvitedFor = 2 * time.Minute
-	// QuickStep is how long the waiting machines of a batch keep asking for a place after one was taken.
+	// QuickStep is how long a batch's waiting machines keep polling for a place after the last one was taken.
 	QuickStep = time.Minute
 )
 
-// InvitedAgainIn returns how long a machine waits before it asks for a further order, if its last one was this long ago.
-// A person who works on a machine sends most orders soon after the one before.
+// InvitedAgainIn returns how long an invited machine waits before it polls again, given the time since its last order.
+// The wait grows, because a user who is working on a machine usually sends the next order soon after the last.
 func InvitedAgainIn(sinceLast time.Duration) time.Duration { return max(Soon, sinceLast/10) }
 
-// Batch is what the plane knows about the orders that one person has submitted under one ID. Stores keep it in this
+// Batch is what the plane knows about the orders that one user has submitted under one ID. Stores keep it in this
 // JSON format.
 type Batch struct {
 	Number      uint64      `json:"-"` // the number of its first order
@@ -49,7 +50,7 @@ type Batch struct {
 	Round       int         `json:"round,omitempty"`
 	Owners      []string    `json:"owners,omitempty"` // every Order.Owner that its orders have had
 
-	// Closed is wire.BatchFailed or wire.BatchCancelled if the batch hands out no further order, and otherwise "".
+	// Closed is wire.BatchFailed or wire.BatchCancelled once the batch has stopped delivering orders, and otherwise "".
 	Closed   string    `json:"closed,omitempty"`
 	ClosedAt time.Time `json:"closed_at,omitzero"`
 	ClosedBy string    `json:"closed_by,omitempty"` // the actor, as in the audit log
@@ -68,20 +69,22 @@ type Batch struct {
 	Promotion int64             `json:"promotion,omitempty"`
 	Managed   bool              `json:"managed,omitempty"` // its submitter had RankManager
 	Worked    bool              `json:"worked,omitempty"`  // an order has succeeded
-	Listed    bool              `json:"listed,omitempty"`  // Release.Judge has last heard that the batch is good
+	Listed    bool              `json:"listed,omitempty"`  // the last call of Release.Judge recorded the batch as good
 
 	Open   int     `json:"open,omitempty"`   // how many orders have Terms.Open
 	Result *Result `json:"result,omitempty"` // nil while Open is not 0
 }
 
-// Place is an order of a paced batch that its machine has claimed. The times are in Unix milliseconds.
+// Place is a slot in a paced batch, taken by an order that its machine has claimed. For example, --parallel 10 allows
+// ten places. The times are in Unix milliseconds.
 type Place struct {
 	Number uint64 `json:"n"`
 	Heard  int64  `json:"heard"` // the machine was not silent at this time
-	// SilentAt is when the plane found the machine silent, or 0. It is stored because a restart of the plane makes
-	// Order.Silent false for a while, and that must not let a paused batch go on.
+	// SilentAt is when the plane found the machine silent, or 0. Order.Silent is false for a while after the plane
+	// restarts, so this is stored to keep a restart from resuming a paused batch.
 	SilentAt int64 `json:"silent_at,omitempty"`
-	// SilentBeforeRound means that the machine was silent when the round began. Neither its silence nor its result counts.
+	// SilentBeforeRound means that the machine was already silent when the batch was retried. Neither its silence nor
+	// its result counts in the new round.
 	SilentBeforeRound bool `json:"excused,omitempty"`
 }
 
@@ -104,17 +107,18 @@ func NewBatch(s *wire.BatchSubmission, by machine.By, now time.Time) *Batch {
 	return b
 }
 
-// SubmittedBy reports whether this person submitted the batch, and not an earlier person with the same name.
+// SubmittedBy reports whether this user submitted the batch, and not an earlier user with the same name.
 func (b *Batch) SubmittedBy(by machine.By) bool { return isPerson(by, b.Submitter, b.NamedAt) }
 
-// SeesAll reports whether a person is allowed to see every order of the batch.
+// SeesAll reports whether a user is allowed to see every order of the batch.
 func (b *Batch) SeesAll(by machine.By) bool { return by.ManagesAll() || b.SubmittedBy(by) }
 
-// Small reports whether the batch's machines are invited to ask again soon.
+// Small reports whether the batch is small enough that its machines are told to poll again soon. See SmallBatch.
 func (b *Batch) Small() bool { return b.Size <= SmallBatch }
 
-// FreesPlaceSoon reports whether a place is likely to become free within QuickStep, so that waiting machines should keep asking.
-// Otherwise their checks tell them of a free place, and waiting costs them nothing (R45).
+// FreesPlaceSoon reports whether a place is likely to become free within QuickStep, so that waiting machines should
+// keep polling. Otherwise they learn of a free place at a regular check-in, so that a long wait causes no extra traffic
+// (R45).
 func (b *Batch) FreesPlaceSoon(now time.Time) bool {
 	last := b.SubmittedAt
 	for _, p := range b.ClaimedOrders {
@@ -137,8 +141,8 @@ func (b *Batch) Accepts(s *wire.BatchSubmission) error {
 	return nil
 }
 
-// Add makes a new order the current one of its machine. "replaces" says that the machine has an order from an earlier
-// round. The first order of a round starts the pacing afresh.
+// Add adds a new order to the batch, as its machine's current order. "replaces" is true if the machine has an order
+// from an earlier round. The first order of a new round resets the pacing.
 func (b *Batch) Add(o *Order, s *wire.BatchSubmission, replaces bool, by machine.By) (events []audit.Event) {
 	if s.Round > b.Round {
 		b.beginRound(s.Round)
@@ -186,7 +190,8 @@ func (b *Batch) place(number uint64) int {
 	return slices.IndexFunc(b.ClaimedOrders, func(p Place) bool { return p.Number == number })
 }
 
-// Note must be called once after each change of an order's state or owner. It updates o.Terms.Open.
+// Note updates the batch's counts and places, and o.Terms.Open. Call it once after each change to an order's state or
+// owner.
 func (b *Batch) Note(o *Order, now time.Time) []audit.Event {
 	switch {
 	case o.Terms.Open && o.Ended():
@@ -221,7 +226,7 @@ func (b *Batch) Note(o *Order, now time.Time) []audit.Event {
 	return events
 }
 
-// Forget takes an order whose record was deleted out of the batch. "current" says that no retry has replaced it.
+// Forget removes an order from the batch after its record was deleted. "current" is true if no retry has replaced it.
 func (b *Batch) Forget(number uint64, terms Terms, current bool) {
 	b.free(number)
 	if terms.Open {
@@ -249,7 +254,7 @@ func (b *Batch) count(o *Order, now time.Time) []audit.Event {
 	case o.State == wire.OrderWaiting, o.State == wire.OrderCancelled, o.State == wire.OrderExpired:
 		return nil
 	case o.refusedAsObsolete():
-		return nil // the machine has done what the plane does when it expires or cancels an order
+		return nil // equivalent to an expiry or a cancellation, so not a failure
 	}
 	return b.countFailure(now)
 }
@@ -273,8 +278,8 @@ func (b *Batch) close(state, actor string, now time.Time) {
 	b.ClosedAt = now.UTC()
 }
 
-// Cancel closes the batch at a person's request, unless it is closed, or complete and over. The store must then
-// withdraw its waiting orders.
+// Cancel closes the batch at a user's request. It does nothing if the batch is already closed, or if all its orders
+// were submitted and have ended. The store must then withdraw its waiting orders.
 func (b *Batch) Cancel(by machine.By, now time.Time) []audit.Event {
 	if b.Closed != "" || (b.Open == 0 && b.Machines >= b.Size) {
 		return nil
@@ -291,8 +296,8 @@ func (b *Batch) Withdraw(o *Order, now time.Time) []audit.Event {
 	return o.Withdraw("", b.ClosedBy, now)
 }
 
-// Overdue returns the orders whose machines are silent unless they have renewed their claims. Listen needs the renewals
-// of only these orders.
+// Overdue returns the numbers of the orders whose machines count as silent unless they have renewed their claims. The
+// store needs to load the renewal times of only these orders for Listen.
 func (b *Batch) Overdue(now time.Time) (numbers []uint64) {
 	for _, p := range b.ClaimedOrders {
 		if p.overdue(now) {
@@ -306,7 +311,8 @@ func (p Place) overdue(now time.Time) bool {
 	return p.SilentAt != 0 || now.Sub(time.UnixMilli(p.Heard)) > Lease
 }
 
-// Listen updates which machines are silent, and reports whether that has changed. "opened" is as in Order.Silent.
+// Listen updates which of the batch's machines are silent, and reports whether anything changed. renewed() returns when
+// an order's machine last reported on it. "opened" is when the plane started.
 func (b *Batch) Listen(renewed func(number uint64) time.Time, now, opened time.Time) (changed bool) {
 	for i := range b.ClaimedOrders {
 		p := &b.ClaimedOrders[i]
@@ -333,8 +339,8 @@ func (b *Batch) Silent(number uint64) bool {
 		slices.ContainsFunc(b.Holds, func(h Hold) bool { return h.Number == number && h.SilentAt != 0 })
 }
 
-// Gate returns why the pacing holds back the waiting orders, or "" if one more can be handed out. It does not consider
-// Closed.
+// Gate returns the reason why the batch's pacing holds back its waiting orders, or "" if one more can be delivered. It
+// ignores Closed.
 func (b *Batch) Gate() string {
 	var occupied, silent int
 	for _, p := range b.ClaimedOrders {
@@ -381,7 +387,7 @@ func (b *Batch) Finish(t Tally, now time.Time) []audit.Event {
 	return []audit.Event{e}
 }
 
-// EndedSince reports whether the batch was closed at this time or later, or its last order was found ended.
+// EndedSince reports whether the batch was closed, or the plane noticed that its last order had ended, at or after t.
 func (b *Batch) EndedSince(t time.Time) bool {
 	return (b.Closed != "" && !b.ClosedAt.Before(t)) || (b.Result != nil && !b.Result.NotedAt.Before(t))
 }

@@ -2,6 +2,12 @@
 // functions do no I/O and read no clock, like those of planed/machine. A store reads
 // an Order, calls one method, and writes the Order, its Batch and the returned audit events in one transaction.
 //
+// # Terms
+//
+// A claim is a machine's request for its next order. A place is one of the slots that a batch's pacing allows, as with
+// --parallel. A round is one attempt at a batch, and each retry starts a new one. A machine is silent if it has claimed
+// an order and stopped reporting on it (see Order.Silent).
+//
 // # Invariants of an order
 //
 //   - An order belongs to one machine (R36).
@@ -26,8 +32,8 @@
 //   - Silence frees a place and can pause a batch, but never closes it. A machine that reports again has its place
 //     back, so more orders than Pacing.Parallel can run for a while. No order is handed out during that time.
 //   - A machine that must return after its order (see Return) keeps its place in Batch.Holds, and its success opens no
-//     gate until then. Only the machine's row says whether it has returned, so a check knows nothing about batches, and
-//     it does not matter which replica or which version of the agent the check comes from.
+//     gate until then. Only the machine's row says whether it has returned, so a check-in knows nothing about batches, and
+//     it does not matter which replica or which version of the agent the check-in comes from.
 //   - Lines only says when a machine asks. It never decides who gets a place, so losing it costs only time.
 //   - Closing a batch is one write. Its waiting orders are cancelled afterwards, in several transactions. If a crash
 //     interrupts that, the next claim of each machine, the next read of the batch or the hourly cleanup does the rest.
@@ -37,14 +43,14 @@
 //   - A waiting order is not handed out while an order of a later version of its release waits or runs on the same
 //     machine. That is computed from the queue at each claim (see Arrange), so the earlier order is free again however
 //     the later one ends.
-//   - The plane cannot read an order, so its mark is the submitter's word. Until a machine confirms it, a mark acts only on
+//   - The plane cannot read an order, so it cannot verify its mark (release and version). Until a machine confirms it, a mark acts only on
 //     orders that its submitter may cancel (see Rank), and only until its own order has ended.
 //   - A waiting order is not handed out while its basis conflicts with the machine's row (see Entry.ConflictsWith). That is
 //     also computed at each claim, so undoing the change frees the order. The plane neither changes nor cancels it.
 //   - The plane only spares a machine work. The machine itself refuses a lower number (R51), so a planed that drops
 //     Terms.Release cannot move it back.
 //
-// # Beside a planed without batches
+// # Running alongside a planed without batches
 //
 // Such a planed can share the database. It takes reports, cancels and expires orders, and writes neither Terms nor a
 // Batch.
@@ -55,10 +61,10 @@
 //   - A store compares Batch.ClaimedOrders with the orders' records before it asks Batch.Gate. A result that only such a planed
 //     has seen therefore counts before the next order is handed out.
 //
-// # Beside a planed without holds
+// # Running alongside a planed without holds
 //
 // Such a planed drops Batch.Holds and Terms.Return when it rewrites a record. A result is included in Batch.Succeeded or
-// Batch.Failed at once, so the batch then goes on as if the machine had returned, and no result is lost or counted twice.
+// Batch.Failed immediately, so the batch then continues as if the machine had returned, and no result is lost or counted twice.
 //
 // # Asking for a place
 //
@@ -66,11 +72,11 @@
 // two seconds, as many machines ask as the batch has places, but at least 10 and at most 100 for each replica. A free
 // place is therefore soon taken, however large the batch is.
 //
-// At other times, and with an interval of its own, a waiting machine only checks. The answer announces an order only if
+// At other times, and with an interval of its own, a waiting machine only checks in. The response announces an order only if
 // a claim would get or change something, so waiting costs the machine nothing (R45). An announcement too many is
 // harmless, and the plane makes one whenever it cannot tell.
 //
-// Pacing counts a failure if a person deletes a machine that is awaited. If a machine with a pending shutdown still
+// Pacing counts a failure if a user deletes a machine that is awaited. If a machine with a pending shutdown still
 // checks in from its old boot after 20 minutes, the shutdown was cancelled. In a batch without pacing, a machine that
 // powers off is not awaited.
 //

@@ -5,8 +5,8 @@ import (
 	"fleet.example/fleet/planed/machine"
 )
 
-// RecordDownload stores the progress in a report that Report has applied. Unlike a state, progress can change any number
-// of times, so the machine must pay for the request.
+// RecordDownload stores the download progress from a report that Report has applied. Unlike the state, progress can
+// change any number of times, so the caller must not treat such a report as a change of state.
 func (o *Order) RecordDownload(r *wire.OrderReport) (changed bool) {
 	if r.Download == nil || !o.downloads() {
 		return false

@@ -10,8 +10,8 @@ import (
 	"fleet.example/fleet/planed/machine"
 )
 
-// WentWrong reports whether the order has failed, and not because a person has ended it. An undo that has failed counts,
-// also if a person has started it. So does a success that lacks files of --fetch.
+// WentWrong reports whether the order failed in a way that needs attention. An order that a user stopped does not
+// count, unless its undo failed. A successful order counts if files from --fetch are missing.
 func (o *Order) WentWrong(now time.Time) bool {
 	stopped := o.Code == wire.OrderStopped || o.Code == wire.OrderKilled ||
 		(o.Terms.Stop == wire.StopAccepted && (o.Code == wire.OrderUndone || o.Code == wire.OrderUnverified))
@@ -33,10 +33,10 @@ func (o *Order) OutdatedOn(r *machine.Row) bool {
 	})
 }
 
-// BatchOrID returns the ID by which a person names the order together with those that were submitted with it.
+// BatchOrID returns the ID of the order's batch, or the order's own ID if it has no batch.
 func (o *Order) BatchOrID() string { return cmp.Or(o.Terms.Batch, o.GivenID()) }
 
-// Dismiss records that a person has seen the failure.
+// Dismiss records that a user has seen the failure.
 func (o *Order) Dismiss(by machine.By, now time.Time) audit.Event {
 	o.Terms.Resolved = true
 	o.Terms.Machine = o.Machine // an order that a planed without batches has accepted lacks it
@@ -48,8 +48,8 @@ func (o *Order) IsSameJob(other *Order) bool {
 	return o.Replaces != "" && o.Replaces == other.Replaces && o.Submitter == other.Submitter
 }
 
-// BringsUpToDate reports whether the order updates the agent or the team's list. Its success makes up for the earlier
-// orders of its kind that have tried the same.
+// BringsUpToDate reports whether the order updates the agent or the member list. If such an order succeeds, the
+// failures of earlier orders of the same kind no longer matter.
 func (o *Order) BringsUpToDate() bool {
 	return o.Terms.Kind == wire.KindUpdate || wire.IsTeamSync(o.Terms.Kind, o.Terms.Batch)
 }

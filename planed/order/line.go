@@ -9,15 +9,15 @@ import (
 )
 
 const (
-	// maxSeats limits Batch.Seats, and with it the claims that one batch invites.
+	// maxSeats limits Batch.Seats, and therefore how often one batch's machines poll the plane.
 	maxSeats = 100
-	// lineDepth is how many machines stand in line for each seat. The last of them waits for less than a minute, because
-	// an agent takes a longer wait to mean that it need not ask again.
+	// lineDepth is how many machines can be in line for each seat. It keeps the longest wait under a minute, because an
+	// agent takes a longer wait to mean that it should stop polling.
 	lineDepth = 25
 )
 
-// Seats returns how many waiting machines are invited to ask within Soon: as many as the batch has places, but between
-// SmallBatch and maxSeats.
+// Seats returns how many of the batch's waiting machines should poll in each period of Soon: as many as the batch has
+// places, but at least SmallBatch and at most maxSeats.
 func (b *Batch) Seats() int {
 	places := b.Pacing.Parallel
 	if places == 0 {
@@ -26,20 +26,20 @@ func (b *Batch) Seats() int {
 	return min(max(places, SmallBatch), maxSeats)
 }
 
-// Lines tells the machines that wait for a place when to ask again. Each is told to wait for as long as the line takes
-// to pass at Batch.Seats machines per Soon. The claims of a batch therefore arrive at that rate, however many machines
-// wait, and a free place is soon taken. A machine joins by asking, so one that is away delays nobody.
+// Lines spreads out the polling of machines that are waiting for a place in a paced batch, so that the plane gets about
+// Batch.Seats claims per Soon, however many machines wait. For example, with 10 seats, the 100th machine in line is
+// told to wait for 10 times Soon. A machine joins the line by polling, so an absent one delays nobody.
 //
-// Lines is advice and gives no right to a place. Each replica keeps its own in memory. The zero value is ready for use,
-// and is safe for concurrent use.
+// A position in line is only advice on timing, and gives no right to a place. Each replica keeps its own lines in
+// memory. The zero value is ready to use, and is safe for concurrent use.
 type Lines struct {
 	mu    sync.Mutex
 	due   map[uint64]map[uint64]time.Time // by the numbers of the batch and the order: when the machine will ask
 	swept time.Time
 }
 
-// Join puts a machine into the line for its first order that waits only for a place in a lively batch, and returns when
-// it should ask again. It returns Every if there is no such order, or if the line is full.
+// Join puts a machine in line if one of its orders is waiting only for a place that should be free soon, and returns
+// how long it should wait before polling again. It returns Every if there is no such order, or if the line is full.
 func (l *Lines) Join(queue []Entry, c Claim, now time.Time) time.Duration {
 	if e := nextInLine(queue, c, now); e != nil {
 		return l.join(e, now)
@@ -47,7 +47,7 @@ func (l *Lines) Join(queue []Entry, c Claim, now time.Time) time.Duration {
 	return Every
 }
 
-// nextInLine returns the first order that waits only for a place in a lively batch, or nil.
+// nextInLine returns the first order that is waiting only for a place, in a batch that should free one soon, or nil.
 func nextInLine(queue []Entry, c Claim, now time.Time) *Entry {
 	for i := range queue {
 		e := &queue[i]
@@ -77,7 +77,7 @@ func (l *Lines) join(e *Entry, now time.Time) time.Duration {
 	return wait
 }
 
-// Leave takes an order that was handed out off its line.
+// Leave removes an order from its line once it has been delivered.
 func (l *Lines) Leave(o *Order) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

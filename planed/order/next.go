@@ -33,13 +33,15 @@ func ClaimOf(c *wire.OrderClaim) Claim {
 	return out
 }
 
-// Lacks reports whether the plane has handed out the order, but the machine does not list it.
+// Lacks reports whether the plane delivered the order, but the machine's claim does not list it. The response may have
+// been lost.
 func (c *Claim) Lacks(e *Entry) bool { return e.Claimed && !slices.Contains(c.Have, e.ID) }
 
 // Refuses reports whether the machine has said that it cannot start such an order now.
 func (c *Claim) Refuses(e *Entry) bool { return holdsBack(c.Holds, e.Terms) }
 
-// holdsBack reports whether a machine's reason for starting no orders applies to an order with these terms.
+// holdsBack reports whether the reason that a machine gave for starting no orders applies to an order with these terms.
+// For example, a full disk does not block a repair.
 func holdsBack(reason string, t Terms) bool {
 	switch {
 	case reason == "", t.Meeting:
@@ -55,16 +57,17 @@ func holdsBack(reason string, t Terms) bool {
 // Expired reports whether the order is waiting and can no longer be handed out.
 func (e *Entry) Expired(now time.Time) bool { return !e.Claimed && !now.Before(e.ExpiresAt) }
 
-// HeldByRollback reports whether an unresolved rollback of the store holds the order. lastOrder is the highest order number
-// when the plane noticed it. Repairs, changes of signers, and stopping or uninstalling an agent are never held, because
-// delaying them is the greater risk.
+// HeldByRollback reports whether the order is held because the plane's database went back in time, and nobody has
+// resolved that yet. lastOrder is the highest order number when the plane noticed. Repairs, changes of signers, and
+// stopping or uninstalling an agent are never held, because delaying them is the greater risk.
 func (e *Entry) HeldByRollback(lastOrder uint64) bool {
 	isUrgent := e.Terms.Repair || e.Terms.Kind == wire.KindSigners || e.Terms.Kind == wire.KindUpkeep
 	return e.Number <= lastOrder && !isUrgent
 }
 
-// early reports whether the order waits for its own time, for an earlier release, for its version to recover, for a sync, or
-// for the recovery from a rollback.
+// early reports whether the order cannot start yet, whatever the other orders do. It may be waiting for its start time
+// or window, an earlier release, its version to become healthy, a sync to replace it, or the recovery from a database
+// rollback.
 func (e *Entry) early(now time.Time) bool {
 	return e.AwaitsEarlier || e.Unhealthy || e.Outdated || (e.RolledBack && !e.Claimed) || e.beforeItsTime(now)
 }
@@ -80,7 +83,8 @@ func (e *Entry) ready(c Claim, now time.Time) bool {
 	return !e.Claimed && due && !e.superseded() && !c.Refuses(e)
 }
 
-// inLine reports whether other orders can have to wait for this one.
+// inLine reports whether the order holds its position in the machine's queue, so that later orders may have to wait for
+// it.
 func (e *Entry) inLine(now time.Time) bool {
 	return !e.Terms.Repair && !e.early(now) && !e.Expired(now) && !e.superseded()
 }
@@ -97,7 +101,7 @@ func (e *Entry) inLine(now time.Time) bool {
 //   - An order that must run alone starts only if nothing else runs on the machine. No other order
 //     starts while it runs.
 //   - An order that runs in turn starts only if no order is before it and none runs.
-//   - An order that repairs waits for no other order, and holds none back. A meeting is such an order, and no blocker
+//   - An order that repairs waits for no other order, and holds none back. A relayed connection is such an order, and no blocker
 //     holds it either.
 //   - An order that a vendor's blocker holds lets maintenance of the agent go first.
 //   - An agent update that waits only for sessions lets releases go first.
@@ -181,8 +185,8 @@ func (used occupancy) blocks(e *Entry) bool {
 	return !e.Claimed && e.Terms.InTurn && turnTaken
 }
 
-// takeTurn makes later orders wait for one that cannot start yet. A forgotten shell can hold an agent update for weeks,
-// so releases pass an update that waits for nothing else.
+// takeTurn makes later orders wait behind e, which cannot start yet. The exception is an agent update that is waiting
+// only for sessions to end: a forgotten shell can delay it for weeks, so releases may pass it.
 func (used *occupancy) takeTurn(e *Entry, c Claim, now time.Time) {
 	awaitsSessions := !e.Claimed && e.Alone && !c.Idle && !e.isDelayed(c, now)
 	if e.Terms.Kind == wire.KindUpdate && awaitsSessions {
@@ -192,11 +196,11 @@ func (used *occupancy) takeTurn(e *Entry, c Claim, now time.Time) {
 	used.turn = true
 }
 
-// Waiting reports whether the machine's checks must look at its queue, because it may have an order to announce. Waiting
-// does not know which sessions are running.
+// Waiting reports whether the plane must look at the machine's queue on each check-in, because there may be an order to
+// announce. It does not know which sessions are running.
 //
-// That is always so for a guarded order, because time and other machines decide when it can start, and neither changes
-// this machine's queue.
+// It is always true if an order with Terms.NeedsBatches is waiting. The time or other machines decide when such an
+// order can start, and neither changes this machine's queue.
 func Waiting(queue []Entry) bool {
 	c := Claim{Idle: true, soon: true}
 	for i := range queue {
@@ -224,7 +228,8 @@ func LikelyClaim(queue []Entry) Claim {
 	return c
 }
 
-// AwaitsPlace reports whether the machine should keep asking by itself, because one of its orders may soon get a place.
+// AwaitsPlace reports whether the machine should keep polling between check-ins, because one of its orders may soon get
+// a place.
 func AwaitsPlace(queue []Entry, c Claim, now time.Time) bool {
 	return Invites(queue, c, now) || nextInLine(queue, c, now) != nil
 }

@@ -37,7 +37,7 @@ type Order struct {
 	Number          uint64 `json:"-"` // sequence number, assigned by the store
 	Machine         string `json:"machine"`
 	ID              string `json:"id"`
-	Submitter       string `json:"submitter"` // a person's name
+	Submitter       string `json:"submitter"` // a user's name
 	Owner           string `json:"owner"`     // the machine's owner at submission; updated by a transfer with KeepOrders
 	Content         string `json:"content"`   // Content, Replaces and WorkspaceDigest are digests: see wire.OrderSubmission
 	Replaces        string `json:"replaces,omitempty"`
@@ -132,8 +132,8 @@ func (o *Order) StateAt(now time.Time) string {
 	return o.State
 }
 
-// Failed reports whether the order has ended without success, and was not cancelled. A meeting never fails: it is only
-// a connection, and a person who uses it sees how it ends.
+// Failed reports whether the order ended without success, and was not cancelled. An order that opens a relayed
+// connection never counts as failed, because its user already sees how it ends.
 func (o *Order) Failed(now time.Time) bool {
 	state := o.StateAt(now)
 	finished := wire.OrderEnded(state) && state != wire.OrderCancelled
@@ -158,11 +158,13 @@ func (o *Order) Silent(now, opened time.Time) bool {
 	return o.WithMachine() && (o.Unheard || now.Sub(last) > Lease)
 }
 
-// Grace returns how much longer than Lease the machine can be away without being silent. A store adds it to the time of
-// each renewal. A change can reboot the machine, or cut its network until wire.DefaultWithin has passed and the undo has
-// run. The order must keep its place in the batch meanwhile, also on a replica that does not know phases.
+// Grace returns how much longer than Lease the machine may go without reporting before it counts as silent. An order
+// can reboot the machine, or cut its network until wire.DefaultWithin has passed and the undo has run, and it must keep
+// its place in the batch meanwhile. The store adds the result to the time of each renewal, so that this also works on a
+// replica that does not know about phases.
 //
-// `interval` is the time between the machine's checks. The machine repeats a failed renewal after its next check.
+// "interval" is the time between the machine's check-ins. If a renewal fails, the machine repeats it after the next
+// one.
 func (o *Order) Grace(interval time.Duration) time.Duration {
 	if renewal := o.Renewal(interval); renewal > 0 {
 		return max(wire.DefaultWithin, renewal+interval)
@@ -173,11 +175,13 @@ func (o *Order) Grace(interval time.Duration) time.Duration {
 	return 0
 }
 
-// checksPerRenewal keeps the renewals of a soak well below half of the traffic at rest (R45).
+// checksPerRenewal is how many check-ins pass between renewals during a soak. It keeps renewals well below half of an
+// idle machine's traffic (R45).
 const checksPerRenewal = 6
 
-// Renewal returns wire.OrderLease.RenewS for a machine with this time between its checks. A soak can take a day, and must
-// not undo the savings of a long interval.
+// Renewal returns how often a machine with this check-in interval should renew its claim during a soak, and 0 in other
+// phases (wire.OrderLease.RenewS). A soak can take a day, so frequent renewals would undo the savings of a long
+// interval.
 func (o *Order) Renewal(interval time.Duration) time.Duration {
 	if o.Terms.Phase != wire.PhaseSoak {
 		return 0
@@ -227,7 +231,7 @@ func (o *Order) Report(r *wire.OrderReport, now time.Time) (changed bool, events
 	}
 	switch r.State {
 	case wire.OrderWaiting:
-		// A machine reports a start just before it happens, and takes that back if it could not create the session.
+		// A machine reports a start just before it happens, and retracts that if it could not create the session.
 		unstarted := o.State == wire.OrderRunning && r.Claim == o.Claims
 		if o.State != wire.OrderClaimed && !unstarted {
 			return false, nil
@@ -333,7 +337,7 @@ func (o *Order) end(state, code, actor string, now time.Time) []audit.Event {
 	return []audit.Event{o.event(now, actor, "order.end", code)}
 }
 
-// Cancel cancels the order at a person's request. It returns ErrStarted for a running order, and also for a claimed
+// Cancel cancels the order at a user's request. It returns ErrStarted for a running order, and also for a claimed
 // one, because the machine could start it at any time. However, a claimed order can be cancelled if "silent" is true
 // (see Order.Silent), because it may never have reached the machine. The code is empty, or wire.OrderOutdated.
 func (o *Order) Cancel(by machine.By, code string, silent bool, now time.Time) ([]audit.Event, error) {
@@ -348,7 +352,7 @@ func (o *Order) Cancel(by machine.By, code string, silent bool, now time.Time) (
 	return o.Withdraw(code, by.Actor, now), nil
 }
 
-// AskToStop records that a person has sent a stop for an order that its machine has.
+// AskToStop records that a user asked to stop an order that its machine has claimed.
 func (o *Order) AskToStop(by machine.By, now time.Time) audit.Event {
 	o.Terms.Stop = wire.StopSent
 	return o.event(now, by.Actor, "order.stop", "")

@@ -41,7 +41,7 @@ type Entry struct {
 	// Arrange sets the last three fields.
 	AwaitsEarlier bool   // see keepFirstSequence
 	Replaced      bool   // the order must be cancelled for a later version
-	Turn          uint64 // if it is not 0, it takes the place of Number in the line
+	Turn          uint64 // if not 0, the position in the queue, instead of Number
 }
 
 // Digest is one of the digests in wire.OrderSubmission, truncated to 16 bytes. It is zero if the
@@ -125,7 +125,7 @@ func fromMilli(n int64) time.Time {
 }
 
 // Limits on unfinished orders. An order with a short command takes about 1 KiB. The per-submitter limits keep
-// one person from filling a machine's queue or the plane's storage.
+// one user from filling a machine's queue or the plane's storage.
 const (
 	maxForPair    = 256 // orders per submitter and machine
 	maxPairBytes  = 32 << 20

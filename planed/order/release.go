@@ -12,15 +12,18 @@ import (
 )
 
 const (
-	// MaxReleases is how many releases a plane remembers. See Release.YieldsBefore.
+	// MaxReleases is how many releases a plane remembers. Release.YieldsBefore decides which it forgets first.
 	MaxReleases = 256
-	// keptGood is how many good versions of a ring it remembers, because the latest ones can still fail.
+	// keptGood is how many good versions the plane remembers for each ring. It needs several, because the latest can
+	// still fail.
 	keptGood = 4
 	// maxGood limits the good versions of all rings of a release.
 	maxGood = 64
 )
 
-// Rank says whose orders the submitter of an order may cancel. Nobody has verified the mark of an order, so it acts only on those.
+// Rank says whose orders the submitter of a release order may cancel. A later version displaces the waiting orders of
+// earlier ones, but the plane cannot verify the version that a submitter claims. So an order displaces only those that
+// its submitter could have cancelled anyway.
 type Rank int
 
 // Values of Rank.
@@ -30,7 +33,7 @@ const (
 	RankManager             // all orders of the plane
 )
 
-// RankOf returns the rank of a person's order for a version.
+// RankOf returns the rank of a user's order for a version.
 func RankOf(by machine.By, o *Order) Rank {
 	switch {
 	case managesMark(by, o.Terms.Release) && by.Publishes.Reaches(o.Machine):
@@ -41,27 +44,31 @@ func RankOf(by machine.By, o *Order) Rank {
 	return RankOther
 }
 
-// managesMark reports whether a person's version replaces those of everybody else. A limited person removes no release.
+// managesMark reports whether a user's version may displace everyone else's orders for that release. A limited user
+// qualifies only for the releases that they may publish, and never for a removal.
 func managesMark(by machine.By, mark *wire.ReleaseMark) bool {
 	return by.ManagesAll() || (!mark.Removes() && slices.Contains(by.Publishes.Releases, mark.Name))
 }
 
 // Release is what the plane remembers of a release, also after its batches are gone. Stores keep it in this JSON format.
 type Release struct {
-	// Since is the first number that the plane has seen since the release was last removed. Releases run in the sequence of these numbers.
+	// Since is the first version number that the plane saw after the release was last removed. A machine installs
+	// releases in the order of these numbers, the oldest first.
 	Since  int64             `json:"since"`
-	Batch  uint64            `json:"batch"`          // the number of the batch that has brought Latest first
+	Batch  uint64            `json:"batch"`          // the number of the first batch that published Latest
 	Latest wire.BatchAbout   `json:"latest"`         // has the highest mark
 	Good   []wire.BatchAbout `json:"good,omitempty"` // the latest first
 	// Promoting is the number of the batch of the last promotion, or 0.
 	Promoting uint64 `json:"promoting,omitempty"`
-	// Managed means that a batch with Batch.Managed has named the release. From then on, no other batch changes this record.
+	// Managed means that a batch with Batch.Managed has published this release. From then on, only such batches change
+	// this record, so that other users cannot falsify it.
 	Managed bool `json:"managed,omitempty"`
-	// Proven is the highest mark that a machine has confirmed for an order with RankManager, or nil.
+	// Proven is the latest version that a machine has confirmed installing from an order with RankManager, or nil.
 	Proven *wire.ReleaseMark `json:"proven,omitempty"`
 }
 
-// YieldsBefore reports whether the plane would rather forget r than other.
+// YieldsBefore reports whether the plane should forget r before "other" when it reaches MaxReleases. Unmanaged releases
+// go first, then removed ones, then those that were updated longest ago.
 func (r *Release) YieldsBefore(other *Release) bool {
 	own, others := r.Latest.Release, other.Latest.Release
 	switch {
@@ -90,7 +97,7 @@ func (r *Release) RecordBatch(b *Batch, about wire.BatchAbout) {
 	}
 }
 
-// Judge takes note that a batch of the release has become good, or has ceased to be.
+// Judge updates r.Good after a batch's version became good, or stopped being good.
 func (r *Release) Judge(b *Batch, about wire.BatchAbout, good bool) {
 	number := about.Release.Number
 	lacksRight := r.Managed && !b.Managed
@@ -129,8 +136,9 @@ func Promotions(releases []Release) (marks []wire.ReleaseMark) {
 	return marks
 }
 
-// HighestMarks returns wire.ReleaseReport.Latest for the releases and the orders of versions that machines lack. A false
-// mark is never proven, so it counts only until its orders have ended.
+// HighestMarks returns the latest known version of each release, for wire.ReleaseReport.Latest. It counts versions that
+// a machine has confirmed, and those in unfinished orders with RankManager. No machine confirms a version that a
+// submitter made up, so it disappears once its orders end.
 func HighestMarks(releases []Release, orders []*Order, now time.Time) []wire.ReleaseMark {
 	highest := map[string]wire.ReleaseMark{}
 	note := func(mark *wire.ReleaseMark) {
@@ -153,7 +161,7 @@ func HighestMarks(releases []Release, orders []*Order, now time.Time) []wire.Rel
 	return marks
 }
 
-// ViewLacked returns wire.ReleaseMachine.Orders: those of the machine's orders whose versions it does not have yet.
+// ViewLacked returns the machine's orders for versions that it does not have yet, for wire.ReleaseMachine.Orders.
 func ViewLacked(orders []*Order, m *wire.Machine, now, opened time.Time) (lacked []wire.OrderRecord) {
 	for _, o := range orders {
 		if mark := o.Terms.Release; mark.Number > m.Release(mark.Name).Number {
@@ -163,7 +171,7 @@ func ViewLacked(orders []*Order, m *wire.Machine, now, opened time.Time) (lacked
 	return lacked
 }
 
-// ViewRepeats returns wire.ReleaseMachine.Repeats.
+// ViewRepeats returns the machine's orders that reinstall its current version, for wire.ReleaseMachine.Repeats.
 func ViewRepeats(orders []*Order, m *wire.Machine, now, opened time.Time) (repeats []wire.OrderRecord) {
 	for _, o := range orders {
 		if mark := o.Terms.Release; o.Terms.Repeats && mark.Number == m.Release(mark.Name).Number {
@@ -189,7 +197,7 @@ func (e *Entry) ConflictsWith(m *machine.Row) bool {
 	return pending.ConflictsWith(m.Name, m.Labels)
 }
 
-// HeedsHealth reports whether the order waits while its version is unhealthy everywhere.
+// HeedsHealth reports whether the order must wait if its version's health check fails on every machine that has it.
 func (e *Entry) HeedsHealth() bool { return e.isRoutine() && !e.Terms.Basis.Inherited }
 
 // isRoutine reports whether a waiting order changes its machine's version, and is not urgent. An order without a basis does
@@ -200,7 +208,8 @@ func (e *Entry) isRoutine() bool {
 	return !e.Claimed && spreadsVersion && t.Basis != nil && !t.Basis.Urgent
 }
 
-// Merit says whether the version of a batch is good, by the plane's records.
+// Merit is the plane's own estimate of whether a batch's version is good. Workstations do not rely on it: they decide
+// from signed results.
 type Merit int
 
 // Values of Merit.
@@ -223,27 +232,31 @@ func (b *Batch) Merit() Merit {
 	return Unproven
 }
 
-// Revokes reports whether the batch has published a version that may have been good, and has been closed since.
+// Revokes reports whether the batch published a version that succeeded somewhere, and so may have counted as good, but
+// has since failed or been cancelled.
 func (b *Batch) Revokes() bool { return b.Release != nil && !b.CatchesUp && b.Worked && b.Closed != "" }
 
-// FallsWith reports whether the batch still hands out the version that another one Revokes, whose submitter may cancel it.
+// FallsWith reports whether b must be closed along with "closed", a batch for which Revokes is true. It must if it is
+// still delivering the same version, as a catch-up or a promotion, and the submitter of "closed" may cancel it.
 func (b *Batch) FallsWith(closed *Batch) bool {
 	mayCancel := closed.Managed || (!b.Managed && b.Submitter == closed.Submitter)
 	follows := (b.CatchesUp && b.Promotion == closed.Promotion) || (b.Promotion != 0 && closed.Promotion == 0)
 	return follows && *b.Release == *closed.Release && b.Open > 0 && mayCancel
 }
 
-// superseded reports whether the order waits for the end of a later version's order.
+// superseded reports whether the order is held because the machine also has an order for a later version.
 func (e *Entry) superseded() bool { return e.Gate == wire.OrderWaitsRelease }
 
-// Arrange applies the rules of releases to a queue whose entries have what their batches say.
+// Arrange applies the rules for releases to a machine's queue. The store must already have set the entries' fields from
+// their batches.
 //
-// A waiting order gives way to the order of a later version, if that one's Rank allows it. Of those that do, the latest good
-// one stays as a fallback, and so does a later one that is on trial. The others are Replaced, and a removal replaces all.
-// An order that repeats the machine's version is a repair, and does not wait for the window or the start of later orders.
+// A waiting order is held behind an order for a later version of the same release, if that order's Rank allows it. Of
+// the held orders, the latest good one stays queued in case the later version fails, and so does a later one whose
+// canaries are running. The others are marked Replaced, and a removal replaces them all. An order that reinstalls the
+// machine's current version is a repair, so it does not wait for the window or start time of later versions.
 //
-// The remaining orders of releases then line up by Terms.ReleaseSince. None passes an order that is no release, because a
-// person may rely on that sequence. An order with RankOther changes places only with those of its submitter.
+// Orders for different releases are then sorted by Terms.ReleaseSince. None passes an ordinary order, because a user
+// may rely on that sequence. An order with RankOther changes places only with its submitter's other orders.
 func Arrange(queue []Entry, now time.Time) {
 	byName := map[string][]*Entry{}
 	for i := range queue {
@@ -261,8 +274,9 @@ func Arrange(queue []Entry, now time.Time) {
 	keepFirstSequence(queue, now)
 }
 
-// keepFirstSequence makes a machine's first installation of a release wait for the window or the start of the earlier
-// releases that the machine lacks too. Like those, it holds up no other order meanwhile.
+// keepFirstSequence makes a new machine install its releases oldest first, even if one is delayed. If the first
+// installation of an older release is waiting, for example for its window, those of newer releases wait too
+// (AwaitsEarlier). Meanwhile they do not block other orders.
 func keepFirstSequence(queue []Entry, now time.Time) {
 	var delayed []*Entry
 	for i := range queue {
@@ -283,12 +297,13 @@ func keepFirstSequence(queue []Entry, now time.Time) {
 	}
 }
 
-// installsFirst reports whether the order waits to give its machine the first version of a release.
+// installsFirst reports whether the order is waiting, and is for a release that its machine did not have at submission.
 func (e *Entry) installsFirst() bool {
 	return !e.Claimed && e.Terms.Release != nil && !e.Terms.Release.Removes() && !e.Terms.HadRelease
 }
 
-// supersede handles the orders of one release.
+// supersede takes a machine's orders for one release, and holds or replaces those for which there is a later version.
+// See Arrange.
 func supersede(orders []*Entry, now time.Time) {
 	slices.SortFunc(orders, func(a, b *Entry) int {
 		return cmp.Or(cmp.Compare(b.Terms.Release.Number, a.Terms.Release.Number), cmp.Compare(b.Number, a.Number))
@@ -310,7 +325,7 @@ func supersede(orders []*Entry, now time.Time) {
 	}
 }
 
-// laterOrders sums up orders of one release that come before another one in supersede.
+// laterOrders summarizes the orders that supersede has already visited, which are those for later versions.
 type laterOrders struct {
 	highest int64 // their highest number
 	due     int64 // the highest number of those whose time has come, and that wait for no other
@@ -325,7 +340,7 @@ func (l laterOrders) with(e *Entry, now time.Time) laterOrders {
 	return laterOrders{max(l.highest, mark.Number), l.due, l.suffice || mark.Removes() || (e.superseded() && e.Merit == Good)}
 }
 
-// lineUp sorts each run of waiting orders of releases.
+// lineUp sorts each group of consecutive waiting release orders, so that older releases come first.
 func lineUp(queue []Entry) {
 	for len(queue) > 0 {
 		end := 1
@@ -355,8 +370,8 @@ func canSwap(a, b *Entry) bool {
 	return true
 }
 
-// ConfirmedBy reports whether the releases that came with the result of o show that its mark is true. The machine takes
-// them from the signed text.
+// ConfirmedBy reports whether the releases that a machine reported with o's result confirm the version that o's
+// submitter claimed. Unlike the plane, the machine reads the version from the signed order.
 func (o *Order) ConfirmedBy(reported []wire.MachineRelease) bool {
 	mark := *o.Terms.Release
 	i := slices.IndexFunc(reported, func(r wire.MachineRelease) bool { return r.Name == mark.Name })
@@ -366,7 +381,8 @@ func (o *Order) ConfirmedBy(reported []wire.MachineRelease) bool {
 	return i >= 0 && reported[i].ReleaseMark == mark
 }
 
-// Outdates reports whether the success of o has made a waiting order of its machine useless.
+// Outdates reports whether o's success makes a waiting order unnecessary, because that order is for an earlier version
+// of the same release.
 func (o *Order) Outdates(e Entry) bool {
 	own, other := o.Terms.Release, e.Terms.Release
 	return !e.Claimed && other != nil && other.Name == own.Name && other.Number < own.Number

@@ -13,37 +13,44 @@ import (
 const (
 	// ReturnWithin is how long after the end of an order the plane waits for the machine before it counts as silent.
 	ReturnWithin = 10 * time.Minute
-	// calledOffAfter is when a machine that still checks from the same boot has evidently cancelled its shutdown. An
-	// agent announces only a shutdown that is at most 15 minutes away.
+	// calledOffAfter is how long after announcing a shutdown a machine can keep checking in from the same boot, before
+	// the plane assumes that the shutdown was cancelled. An agent announces only shutdowns that are at most 15 minutes
+	// away.
 	calledOffAfter = 20 * time.Minute
-	// slowShutdown is how long a shutdown may take to reach the agent. A later stop is not blamed on a canary.
+	// slowShutdown is how long a shutdown may take to stop the agent. If the agent stops later than that, the canary's
+	// order is not considered the cause.
 	slowShutdown = time.Minute
 )
 
-// CanaryWatch returns how long a canary must run after its end: 15 seconds, or less in a test lab. The gap is
-// machine.Policy.MinGap.
+// CanaryWatch returns how long a canary must stay up after its order ends, before its success counts: 15 seconds, or
+// less in tests. "gap" is machine.Policy.MinGap.
 func CanaryWatch(gap time.Duration) time.Duration { return gap * 3 / 2 }
 
-// Return is what a machine must show after its order has ended. The zero value asks for nothing.
+// Return says what a machine must do after its order ends, before it frees its place in the batch: come back from a
+// reboot, or stay up for a while. This stops the rollout of a change that reports success and then kills the machine.
+// The zero value requires nothing.
 type Return struct {
 	Shutdown bool   `json:"shutdown,omitempty"` // see wire.OrderReport.ShutdownPending
 	Boot     string `json:"boot,omitempty"`     // the boot that this shutdown ends
-	// Optional means that no place depends on the machine, so it is not expected back from a power-off.
+	// Optional means that the batch's pacing does not depend on the machine, so the plane does not wait for it if it
+	// powers off.
 	Optional bool      `json:"optional,omitempty"`
-	UpAt     time.Time `json:"up_at,omitzero"` // for a canary: the machine must check at this time or later
+	UpAt     time.Time `json:"up_at,omitzero"` // for a canary: the machine must check in at this time or later
 }
 
-// bootOf names the boot of a machine. If the machine cannot tell, a new run of its agent counts as a new boot.
+// bootOf returns an ID for the machine's current boot. If the machine reports none, each start of its agent counts as a
+// boot.
 func bootOf(r *machine.Row) string { return cmp.Or(r.Told.Boot, r.Told.Instance) }
 
-// Expect records what the machine must show after this report of a result. The batch is nil if the order has none. Call
-// Expect before Batch.Note.
+// Expect sets o.Terms.Return when the machine reports a result. b is nil if the order has no batch. Call it before
+// Batch.Note.
 func (o *Order) Expect(report *wire.OrderReport, r *machine.Row, b *Batch, gap time.Duration) {
 	o.Terms.Return = Return{}
 	if report.ShutdownPending {
 		o.Terms.Return = Return{Shutdown: true, Boot: bootOf(r), Optional: b == nil || !b.paces()}
 	}
-	// An agent without batches does not say that it is being uninstalled, so that canary would never count.
+	// An agent without wire.FeatureBatches does not report that it is being uninstalled, so the plane would wait
+	// forever for such a canary.
 	watched := slices.Contains(r.Told.Answers, wire.FeatureBatches)
 	isCanary := b != nil && b.inCanaries()
 	if watched && isCanary && o.Succeeded() && gap > 0 {
@@ -51,8 +58,8 @@ func (o *Order) Expect(report *wire.OrderReport, r *machine.Row, b *Batch, gap t
 	}
 }
 
-// Awaits returns wire.AwaitsBoot, wire.AwaitsCheck, or "" if the row shows that the machine has returned from an order
-// that ended at this time. An order that has removed the agent awaits nothing.
+// Awaits returns what the plane is still waiting for after an order that ended at this time: wire.AwaitsBoot,
+// wire.AwaitsCheck, or "" if the machine has returned. It waits for nothing if the agent was uninstalled.
 func (w Return) Awaits(r *machine.Row, ended time.Time) string {
 	stopped := r.Told.Said == wire.SaidStopping
 	switch {
@@ -66,7 +73,7 @@ func (w Return) Awaits(r *machine.Row, ended time.Time) string {
 	return ""
 }
 
-// Hold is the place of an order that has ended, while the plane waits for the machine's Return.
+// Hold keeps an order's place in the batch after the order has ended, until its machine has returned. See Return.
 type Hold struct {
 	Number  uint64    `json:"n"`
 	Machine string    `json:"machine"`

@@ -57,7 +57,7 @@ func (b *Batch) state(t Tally) string {
 	return wire.BatchActive
 }
 
-// View returns what the API shows about the batch. The tally must count the current orders that the person may see.
+// View returns what the API shows about the batch. The tally must count the current orders that the user may see.
 func (b *Batch) View(t Tally, by machine.By) wire.Batch {
 	v := wire.Batch{ID: b.ID, Submitter: b.Submitter, Actor: b.Actor, State: b.state(t), Pacing: b.Pacing, Size: t.Counts.All, Round: b.Round,
 		SubmittedAt: wire.Time{Time: b.SubmittedAt}, Counts: t.Counts}

@@ -11,9 +11,9 @@ import (
 	"fleet.example/fleet/planed/machine"
 )
 
-// Terms are the facts about an order that a planed without batches does not know. Such a planed drops unknown fields
-// when it rewrites an Order, so stores keep the Terms as a separate record, in this JSON format. They are zero for an
-// order that such a planed has accepted.
+// Terms holds the facts about an order that an old planed, from before batches, does not know. Such a planed can share
+// the database, and drops unknown fields when it rewrites an Order, so stores keep the Terms as a separate record, in
+// this JSON format. They are zero for an order that such a planed accepted.
 type Terms struct {
 	Machine     string `json:"machine,omitempty"`
 	Batch       string `json:"batch,omitempty"` // the ID of the batch
@@ -26,7 +26,7 @@ type Terms struct {
 	NeedsBatches bool      `json:"guarded,omitempty"`
 	InTurn       bool      `json:"in_turn,omitempty"`
 	Repair       bool      `json:"repair,omitempty"`
-	Meeting      bool      `json:"meeting,omitempty"` // a planed without meetings drops it, and then sees a repair
+	Meeting      bool      `json:"meeting,omitempty"` // the order opens a relayed connection; an older planed drops this, and treats it as a repair
 	NotBefore    time.Time `json:"not_before,omitzero"`
 	Window       Window    `json:"window,omitzero"`
 	RetryAt      time.Time `json:"retry_at,omitzero"` // the real Order.RetryAt of an order with NeedsBatches
@@ -36,9 +36,10 @@ type Terms struct {
 	ReleaseSince int64             `json:"release_since,omitempty"` // see Release.Since
 	Rank         Rank              `json:"rank,omitempty"`          // set only for a release
 	HadRelease   bool              `json:"had_release,omitempty"`   // the machine had a version of the release at the submission
-	// Repeats means that the machine had the number of Release when the order was submitted.
+	// Repeats means that the machine already had this version when the order was submitted.
 	Repeats bool `json:"repeats,omitempty"`
-	// Basis is nil for the order of an older command line. An older planed drops it.
+	// Basis holds the facts that a release order was signed for. It is nil if an older fleet submitted the order, or an
+	// older planed rewrote it.
 	Basis *wire.OrderBasis `json:"basis,omitempty"`
 	// Selector extends Basis: see releasestate.Pending.Selector.
 	Selector string `json:"selector,omitempty"`
@@ -46,11 +47,12 @@ type Terms struct {
 	Token string `json:"token,omitempty"` // the digest of the token that submitted the order
 	Key   string `json:"key,omitempty"`   // the fingerprint of the key whose login submitted the order
 	Actor string `json:"actor,omitempty"` // see wire.OrderRecord.Actor
-	// Colleague is the person whose token or key has added the order to the batch of Order.Submitter, if that is another one.
+	// Colleague is the user who added the order, if they added it to another user's batch. Order.Submitter is then the
+	// batch's owner.
 	Colleague string `json:"colleague,omitempty"`
 
-	// A name can pass to another person. Person returns the one who had the name at NamedAt, and Order.Owner is
-	// the person who had it at OwnedAt.
+	// A removed user's name can be given to someone else, who must not inherit the order. So the name from Person means
+	// whoever had it at NamedAt, and Order.Owner means whoever had that name at OwnedAt.
 	NamedAt time.Time `json:"named_at,omitzero"`
 	OwnedAt time.Time `json:"owned_at,omitzero"`
 	// Disowned means that the machine was transferred while it had the order. It must not get the order again.
@@ -62,8 +64,8 @@ type Terms struct {
 	Holds string `json:"holds,omitempty"` // see Holds
 	Stop  string `json:"stop,omitempty"`  // see wire.OrderRecord.Stop
 	Phase string `json:"phase,omitempty"` // see wire.OrderRecord.Phase
-	// RenewedAt is Order.RenewedAt if the next renewal is more than Lease away. A store may forget all other renewals when
-	// the plane restarts, because their machines report again in time.
+	// RenewedAt stores Order.RenewedAt if the next renewal is more than Lease away. A store may forget other renewals
+	// when the plane restarts, because those machines report again before they count as silent.
 	RenewedAt time.Time `json:"renewed_at,omitzero"`
 
 	Download wire.OrderDownload `json:"download,omitzero"` // the last one that the machine has reported
@@ -74,12 +76,13 @@ type Terms struct {
 	Downloaded wire.OrderDownload `json:"downloaded,omitzero"` // likewise
 	Cause      string             `json:"cause,omitempty"`     // likewise
 
-	// Resolved means that a person has dismissed the failure, or that a later order has succeeded in its place. An older
+	// Resolved means that a user has dismissed the failure, or that a later order has succeeded in its place. An older
 	// planed drops it if it rewrites the record, and the failure then needs attention again.
 	Resolved bool `json:"resolved,omitempty"`
 }
 
-// Stored returns the order as a store must write it, together with its Terms.
+// Stored returns the order in the form that a store must write. If the order needs batches, it gets a special RetryAt
+// that makes a planed without batches skip it, and the real value moves to its Terms.
 func (o *Order) Stored() Order {
 	stored := *o
 	stored.Terms.RetryAt = time.Time{}
@@ -106,7 +109,8 @@ func (e *Entry) Attach(t Terms) {
 	}
 }
 
-// Unnoted reports whether a planed without batches has ended or reopened the order, so that its batch does not know.
+// Unnoted reports whether the order's batch is out of date, because a planed without batches ended or reopened the
+// order without calling Batch.Note.
 func (o *Order) Unnoted() bool { return o.Terms.BatchNumber != 0 && o.Terms.Open == o.Ended() }
 
 // Later returns the later of two times, in UTC.
@@ -117,17 +121,18 @@ func Later(a, b time.Time) time.Time {
 	return b.UTC()
 }
 
-// isPerson reports whether the caller is the person who had this name at that time.
+// isPerson reports whether the caller is the user who had this name at that time.
 func isPerson(by machine.By, name string, at time.Time) bool {
 	return by.Person != "" && by.Person == name && !at.Before(by.Joined)
 }
 
-// SubmittedBy reports whether this person submitted the order, and not an earlier person with the same name.
+// SubmittedBy reports whether this user submitted the order, and not an earlier user with the same name.
 func (o *Order) SubmittedBy(by machine.By) bool {
 	return isPerson(by, o.Terms.Person(o.Submitter), Later(o.SubmittedAt, o.Terms.NamedAt))
 }
 
-// Person returns the person on whose rights an order with this Order.Submitter rests.
+// Person returns the user whose permissions apply to the order: the colleague who added it, or else the given
+// Order.Submitter.
 func (t Terms) Person(submitter string) string { return cmp.Or(t.Colleague, submitter) }
 
 // actorIn returns the Terms.Actor of an order in the submitter's batch.
@@ -138,7 +143,7 @@ func actorIn(submitter string, by machine.By) string {
 	return by.Actor
 }
 
-// MoveTo makes a new order one of the submitter's, and records who has really submitted it.
+// MoveTo files a new order under the submitter of the batch that it joins, and records who actually submitted it.
 func (o *Order) MoveTo(submitter string, by machine.By) {
 	o.Submitter = submitter
 	o.Terms.Actor = actorIn(submitter, by)
@@ -147,17 +152,19 @@ func (o *Order) MoveTo(submitter string, by machine.By) {
 	}
 }
 
-// Sees reports whether a person is allowed to see the order, and to cancel it.
+// Sees reports whether a user is allowed to see the order, and to cancel it.
 func (o *Order) Sees(by machine.By) bool {
 	return by.ManagesAll() || o.SubmittedBy(by) || isPerson(by, o.Submitter, Later(o.SubmittedAt, o.Terms.NamedAt)) ||
 		(!by.Limited && isPerson(by, o.Owner, Later(o.SubmittedAt, o.Terms.OwnedAt)))
 }
 
-// Signs says whether the two persons who want the same order ID have a key among the machine's signers.
+// Signs says which of two users who want the same order ID have a key that the machine trusts: the one whose order has
+// the ID, and the one submitting a new order.
 type Signs struct{ Holder, Newcomer bool }
 
-// Yields reports whether the order gives up its ID to the order of another person. Anybody can submit an order for any
-// machine, so without this rule anybody could use up the IDs that the machine's signers need.
+// Yields reports whether the order must give up its ID to another user's new order. Any user can submit an order for
+// any machine, even one that will refuse it. Without this rule, they could take the IDs that the machine's real signers
+// need.
 func (o *Order) Yields(by machine.By, signs Signs, now time.Time) bool {
 	if o.SubmittedBy(by) || !o.StartedAt.IsZero() {
 		return false

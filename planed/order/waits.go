@@ -8,8 +8,8 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// Holds returns the Claim.Holds that the machine sent last. A store keeps it in the Terms of the oldest waiting order,
-// so that it ends with the orders that it explains.
+// Holds returns the reason that the machine last gave for starting no orders (Claim.Holds). It is stored in the Terms
+// of the oldest waiting order, so that it disappears with the orders that it explains.
 func Holds(queue []Entry) string {
 	for i := range queue {
 		if e := &queue[i]; !e.Claimed && e.Terms.Holds != "" {
@@ -19,8 +19,8 @@ func Holds(queue []Entry) string {
 	return ""
 }
 
-// Remember updates the terms in the queue with the claim's reason for Holds, its sessions and its time of day. It
-// returns the entries that it changed.
+// Remember copies what a claim says about the machine into the Terms of its waiting orders: why it starts no orders,
+// whether its sessions block one, and its local time. It returns the entries that changed, which the store must write.
 func Remember(queue []Entry, c Claim, now time.Time) (changed []Entry) {
 	holds := c.Holds
 	held := heldBySessions(queue, c, now)
@@ -63,7 +63,8 @@ func behind(queue []Entry, own *Entry, now time.Time) bool {
 	return false
 }
 
-// behindPaused reports whether such an order waits for a paused batch, which can take as long as a machine stays silent.
+// behindPaused reports whether the order is behind one whose batch is paused. That wait can last as long as some other
+// machine stays silent.
 func behindPaused(queue []Entry, own *Entry, now time.Time) bool {
 	for i := range queue {
 		if e := &queue[i]; !e.Claimed && e.Gate == wire.OrderWaitsSilent && e.precedes(own, now) {
@@ -149,7 +150,8 @@ func (o *Order) waitsFor(m *wire.Machine, now time.Time) (codes []string) {
 			add(wire.OrderWaitsClone)
 		}
 		for _, b := range m.Readiness.Blockers {
-			// A released agent ignores a vendor's blocker, so that shows only once the machine has named it in a claim.
+			// Older agents ignore a vendor's blocker, so it is listed only once the machine has given it as the reason
+			// in a claim.
 			holds := wire.HoldsOrders(b.Code) && !wire.IsVendorCode(b.Code)
 			if holds && b.Severity == wire.SeverityBlock && holdsBack(b.Code, o.Terms) {
 				add(b.Code)
@@ -171,7 +173,8 @@ func rebooting(l wire.MachineLifecycle, now time.Time) bool {
 	return l.Reason != nil && *l.Reason == wire.ReasonReboot && l.Since != nil && now.Sub(l.Since.Time) <= ReturnWithin
 }
 
-// Overdue reports whether the order is stuck if its machine is present and holds it back (see Stuck).
+// Overdue reports whether the order has been waiting, or blocking its machine, for long enough to need attention. Stuck
+// also considers the machine and the reason.
 func (o *Order) Overdue(now time.Time) bool {
 	if o.State == wire.OrderRunning {
 		return o.Code == wire.OrderSurvivors || (o.downloads() && o.Terms.Window.longClosed(now))
@@ -180,7 +183,7 @@ func (o *Order) Overdue(now time.Time) bool {
 	return o.StateAt(now) == wire.OrderWaiting && now.Sub(since) >= o.Terms.Window.stuckAfter(since)
 }
 
-// Stuck reports whether the order needs a person's attention: see wire.Overview.StuckOrders. An order that its batch
+// Stuck reports whether the order needs a user's attention: see wire.Overview.StuckOrders. An order that its batch
 // holds back is not stuck, whatever else it waits for.
 func (o *Order) Stuck(m *wire.Machine, now time.Time) bool {
 	if m.Presence != wire.Present || m.Lifecycle.State == wire.LifecycleStopped || !o.Overdue(now) {

@@ -9,11 +9,12 @@ import (
 // missedWindows is the number of windows after which an order that still waits needs attention.
 const missedWindows = 3
 
-// Window is the daily window of an order, with what the plane knows of its machine's time of day.
+// Window is an order's daily window, with what the plane knows about its machine's local time.
 //
-// The machine enforces the window. The plane only keeps the order out of the way until then, so that the order holds up
-// no later one, takes no place in its batch and costs no traffic. Each claim says the machine's time of day, and a machine
-// claims when that shifts. Until the first claim, the window counts as closed, and each check asks for a claim.
+// The machine enforces the window. The plane only holds the order until then, so that it blocks no later order, takes
+// no place in its batch, and causes no traffic. Each claim includes the machine's local time, and the machine sends a
+// claim whenever its offset changes. Until the first claim, the window counts as closed, and the plane asks for a claim
+// at each check-in.
 type Window struct {
 	Daily  wire.DailyWindow `json:"daily"`
 	ShiftS int32            `json:"shift_s,omitempty"` // see wire.OrderClaim.DayShiftS
@@ -36,7 +37,7 @@ func (w Window) local(at time.Time) time.Time {
 	return at.UTC().Add(time.Duration(w.ShiftS) * time.Second)
 }
 
-// after returns the window with what a claim has said.
+// after returns the window updated with the machine's local time from a claim.
 func (w Window) after(c Claim) Window {
 	if w.Daily.IsZero() {
 		return w
@@ -44,7 +45,8 @@ func (w Window) after(c Claim) Window {
 	return Window{Daily: w.Daily, ShiftS: c.DayShiftS, Known: true}
 }
 
-// stuckAfter returns how long an order may wait from a time on, before it needs attention.
+// stuckAfter returns how long an order may wait, starting at "since", before it needs attention. With a window, that is
+// until missedWindows full windows have passed.
 func (w Window) stuckAfter(since time.Time) (wait time.Duration) {
 	if w.Daily.IsZero() {
 		return wire.StuckAfter
@@ -59,8 +61,8 @@ func (w Window) stuckAfter(since time.Time) (wait time.Duration) {
 	return wait
 }
 
-// longClosed reports whether the window closed wire.StuckAfter ago. An order that is still in its download then holds up its
-// machine until the next window.
+// longClosed reports whether the window is closed now, and was also closed wire.StuckAfter ago. An order that is still
+// downloading then blocks its machine until the next window.
 func (w Window) longClosed(now time.Time) bool {
 	return w.Known && w.opensIn(now) > 0 && w.opensIn(now.Add(-wire.StuckAfter)) > 0
 }

@@ -27,7 +27,7 @@ func CheckWord(word string) error {
 }
 
 // ErrRetired is the cause of AtPlane's error if the name belonged to a machine that was deleted or renamed. Such a name
-// is never treated as a prefix, so after web-1 is deleted, "web-1" cannot select another machine.
+// is never treated as a prefix: after the machine web is deleted, "web" does not select web-2.
 var ErrRetired = errors.New("the name is retired")
 
 type exactKey struct{}
