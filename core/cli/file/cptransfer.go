@@ -1,11 +1,13 @@
 package file
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"encoding/hex"
 	"errors"
 	"net"
+	"strings"
 	"sync"
 	"time"
 
@@ -44,6 +46,8 @@ type transfer struct {
 	resumes   bool // an earlier command has left this copy unfinished
 	// hidesProblems stops the transfer from printing problems, because the caller reports them.
 	hidesProblems bool
+	// createsTree is true if the receiving agent may be too old to resume, and this command creates the whole destination.
+	createsTree bool
 
 	mu       sync.Mutex
 	failed   int64
@@ -153,7 +157,10 @@ func (t *transfer) upload(ctx context.Context, again bool) (agentclient.CopyOutc
 	defer source.Close()
 	t.display.total(source.Size())
 	upload := agentclient.Copy{Request: t.receiveRequest(again), Source: source, Codec: zstdcodec.New, Trouble: t.addProblem, Progress: t.setProgress}
-	upload.Accepted = func(a agentclient.TreeAnswer) { t.begin(a.As) }
+	upload.Accepted = func(a agentclient.TreeAnswer) {
+		t.begin(a.As)
+		t.noteNewTree(ctx, a, again)
+	}
 	return upload.Run(ctx, t.dst.agent.Client)
 }
 
@@ -164,6 +171,20 @@ func (t *transfer) begin(placement string) {
 	if err := t.mark.write(placement); err != nil {
 		cmdflags.Verbosef(t.call, "rerunning the command will not resume this copy: %v", err)
 	}
+}
+
+// noteNewTree sets t.createsTree. Call it before the first write. Older agents finish the directories of an earlier attempt only
+// after wire.TreeRequest.Again, which also makes them trust a file's size and time. That is safe only in a new tree.
+func (t *transfer) noteNewTree(ctx context.Context, receiver agentclient.TreeAnswer, again bool) {
+	if again || t.resumes || !t.recursive || receiver.Skips { // an agent that skips also resumes
+		return
+	}
+	root := t.dst.resolved
+	if receiver.As == wire.TreeInside {
+		root = strings.TrimRight(cmp.Or(root, "."), "/") + "/" + t.src.base()
+	}
+	_, err := t.dst.agent.Stat(ctx, root, false)
+	t.createsTree = err != nil && fault.Of(err).Code == wire.CodeNotFound
 }
 
 // download tries once to copy from a machine to this workstation.
@@ -219,6 +240,7 @@ func (t *transfer) connectBoth(ctx context.Context, again bool) (from, to net.Co
 			return nil, nil, nil, err
 		}
 		t.begin(receiver.As)
+		t.noteNewTree(ctx, receiver, again)
 		receiver.Resumes = receiver.Resumes && sender.Resumes
 		if withOptions(wire.TreeRequest{}, receiver) == withOptions(wire.TreeRequest{}, sender) {
 			if sender.Compresses {
@@ -264,6 +286,7 @@ func (t *transfer) receiveRequest(again bool) wire.TreeRequest {
 	if t.inPlace {
 		request.Op = wire.TreeReceiveInPlace
 	}
+	request.Again = again && t.createsTree
 	request.Base = wire.Bytes(t.src.base())
 	return request
 }

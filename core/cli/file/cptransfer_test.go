@@ -94,3 +94,14 @@ func TestRetryAsksForHashes(t *testing.T) {
 		t.Errorf("want Resume without Again, got %+v", request)
 	}
 }
+
+// Without Again, agents that cannot resume leave the directories of an earlier attempt unfinished.
+func TestRetryIntoNewTreeFinishesDirectories(t *testing.T) {
+	copying := &transfer{createsTree: true}
+	if request := copying.receiveRequest(true); !request.Again || !request.Resume {
+		t.Errorf("want Resume and Again in a retry, got %+v", request)
+	}
+	if request := copying.receiveRequest(false); request.Again || request.Resume {
+		t.Errorf("want neither Resume nor Again in the first attempt, got %+v", request)
+	}
+}

@@ -58,7 +58,7 @@ type TreeRequest struct {
 	As        string `json:"as,omitempty"`
 	Recursive bool   `json:"recursive,omitempty"` // copies directories too
 	// Again is how older clients mark a retry after a lost connection. Newer ones send Resume instead, because Again makes an
-	// older agent skip files by their size and time alone.
+	// older agent skip files by their size and time alone. They add Again only if the copy has created the whole destination.
 	Again bool `json:"again,omitempty"`
 	// Resume is true if an earlier attempt left this copy unfinished. Files that have arrived are then skipped by their
 	// checksums. Both sides must support that: see HeaderTreeResume.
