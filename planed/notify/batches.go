@@ -15,7 +15,8 @@ import (
 
 // A batch of several machines causes one event for each round that has failures. The order that failed first stands
 // for the batch, and the other failures are dropped. Which order that is follows from the store, so a restart or
-// another leader needs no saved state to avoid a second event.
+// another leader needs no saved state to avoid a second event. Resolved failures do not count, so a machine that fails
+// after a dismissal is still reported.
 
 // gatherRounds is how many rounds of the notifier the event of an unfinished batch waits for further results. The
 // event cannot wait for the end, because a machine may be away for days.
@@ -27,8 +28,7 @@ type batchName struct{ submitter, id string }
 // failedBatch is a batch with a failed order.
 type failedBatch struct {
 	wire.Batch
-	first      *order.Order // the current order that failed first; nil if a retry has replaced all failed ones
-	isResolved bool         // none of the failures needs attention
+	first *order.Order // the current order that failed first and is unresolved; nil if there is none
 }
 
 // failedBatchOf returns the batch of a failed order, or nil if the order is the only one of its batch. It reads each
@@ -53,9 +53,8 @@ func (n *Notifier) failedBatchOf(ctx context.Context, o *order.Order, now time.T
 	}
 	// An order that has expired has no end until the store has noticed that.
 	failed = slices.DeleteFunc(failed, func(o *order.Order) bool {
-		return o.EndedAt.IsZero() || o.Terms.Round != doc.Round || !o.WentWrong(now)
+		return o.EndedAt.IsZero() || o.Terms.Round != doc.Round || !o.WentWrong(now) || o.Terms.Resolved
 	})
-	b.isResolved = !slices.ContainsFunc(failed, func(o *order.Order) bool { return !o.Terms.Resolved })
 	if len(failed) > 0 {
 		b.first = slices.MinFunc(failed, func(x, y *order.Order) int {
 			return cmp.Or(x.EndedAt.Compare(y.EndedAt), cmp.Compare(x.Number, y.Number))

@@ -88,3 +88,14 @@ func TestUnattendedRunIsReported(t *testing.T) {
 		p.expect(30*time.Second, "order a failed on web: exit code 7")
 	})
 }
+
+func TestFailureAfterDismissalIsReported(t *testing.T) {
+	withPlane(t, func(p *plane) {
+		p.locked(func() { p.batch = newBatch(50) })
+		p.fail("watched")
+		p.locked(func() { p.orders[0].Terms.Resolved = true })
+		p.expect(time.Hour)
+		p.fail("laptop")
+		p.expect(3*time.Minute, "batch nightly of dana failed on 2 of 50 machines, first on web: exit code 7")
+	})
+}

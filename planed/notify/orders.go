@@ -90,8 +90,6 @@ func (n *Notifier) reportOrder(ctx context.Context, e *endedOrder, now time.Time
 	case batch == nil:
 	case batch.first == nil || batch.first.Number != found[0].Number:
 		return true, nil
-	case batch.isResolved:
-		return true, nil
 	case n.gathers(batch, now):
 		return false, nil
 	}
