@@ -30,8 +30,12 @@ func TestTerminalShowsProgressLabelsAndNextStep(t *testing.T) {
 		t.Errorf("want a status line in place of the agent's notes: %q", screen)
 	}
 
-	shown("fleet order dismiss answer", "run", "--all", "--id", "answer", "--", "false")
-	w.must("fleet", "order", "dismiss", "answer")
+	if screen := shown("batch answer: ", "run", "--all", "--id", "answer", "--", "false"); strings.Contains(screen, "order dismiss") {
+		t.Errorf("want a watched failure to be dismissed without a hint: %q", screen)
+	}
+	if unresolved := w.must("fleet", "order", "ls", "--unresolved"); strings.Contains(unresolved, "answer") {
+		t.Errorf("want a watched failure to need no attention: %q", unresolved)
+	}
 
 	key, _ := w.newKey("colleague")
 	w.must("fleet", "team", "init", t.TempDir()+"/team")
