@@ -41,6 +41,7 @@
 //   - `guard`, `guard.*`: the guard, its count of crashes, and its last return to the previous version.
 //   - `artifact-signers`: keys whose artifacts are trusted.
 //   - `sessions/`: arguments, output and exit codes of commands, and the state of uploads to a depot.
+//   - `session-notices.json`: which waiting or unread sessions were counted, and their total.
 //   - `workspaces/`: workspaces, with everything in them.
 //   - `log/agentd.log`, `log/agentd.log.1`: agentd's own log, 1 MiB each.
 //   - `log/service.log`: the output of the service, if the service manager has no log of its own.
