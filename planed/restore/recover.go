@@ -130,8 +130,10 @@ func readLost(ctx context.Context, st rollback.Log, log io.Reader, name string) 
 	return tail, nil
 }
 
-// overriddenBy maps each action whose replay can widen a right to the later action that it must not undo.
-var overriddenBy = map[string]string{"person.unlock": "person.lock", "person.role": "person.role", "machine.transfer": "machine.transfer"}
+// overriddenBy maps an action to the later action that its replay must not undo. Token names are unique, so a later token with
+// the same name proves that the deleted one is gone.
+var overriddenBy = map[string]string{"person.unlock": "person.lock", "person.role": "person.role", "machine.transfer": "machine.transfer",
+	"token.delete": "token.create"}
 
 // change identifies the audit entries with one action and subject.
 type change struct{ action, subject string }

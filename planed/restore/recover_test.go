@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/planed/machine"
 	"fleet.example/fleet/planed/store"
 	"fleet.example/fleet/planed/store/bolt"
@@ -37,5 +38,17 @@ func TestReplayInPlaceDoesNotUndoLaterChanges(t *testing.T) {
 	persons, _, _ := st.Persons(t.Context(), now)
 	if len(persons) != 2 || persons[0].LockedAt.IsZero() || len(report.Replayed.NotApplied) != 1 {
 		t.Errorf("want mo to stay locked, and the unlock reported as not applied; got %+v and %+v", persons, report.Replayed)
+	}
+
+	token := store.Token{Name: "ci", Owner: "zoe", CreatedAt: now, ExpiresAt: now.Add(time.Hour)}
+	if err := st.CreateToken(t.Context(), token, secret.Of("replacement").Digest(), owner); err != nil {
+		t.Fatal(err)
+	}
+	deletion := wire.AuditEntry{Seq: head.Seq, Actor: "person:dana", Action: "token.delete", Subject: "token:ci"}
+	if err := replayInPlace(t.Context(), st, []wire.AuditEntry{deletion}, &report, now); err != nil {
+		t.Fatal(err)
+	}
+	if len(report.Replayed.Tokens) != 0 {
+		t.Errorf("want the token that was created after the rollback to stay, got %+v", report.Replayed)
 	}
 }
