@@ -48,7 +48,7 @@ func (f *Factory) Connect() (*localstate.Plane, *planeclient.Client, error) {
 		return nil, nil, err
 	}
 	client := anonymous.As(token)
-	if !f.Identity.HasToken() { // a token may belong to somebody else than the login key
+	if !f.Identity.HasToken() { // a token may belong to someone else than the login key
 		client.SignWith(f.changeSigner(p))
 	}
 	return p, client, nil
@@ -85,8 +85,8 @@ func (f *Factory) client(at planeAt, receiptFile string) (*planeclient.Client, e
 	return client, err
 }
 
-// dialPlane opens a connection to the plane in the background, with a request that needs no login. The command's first request
-// then finds that connection, or reports the failure.
+// dialPlane starts connecting to the plane in the background, with a request that needs no login, so that the command's
+// first real request finds a connection ready. That request reports any failure.
 func (f *Factory) dialPlane(p *localstate.Plane) {
 	client, err := f.planeClient(p)
 	if err != nil {
