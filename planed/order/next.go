@@ -58,10 +58,10 @@ func holdsBack(reason string, t Terms) bool {
 func (e *Entry) Expired(now time.Time) bool { return !e.Claimed && !now.Before(e.ExpiresAt) }
 
 // HeldByRollback reports whether the order is held because the plane's database went back in time, and nobody has
-// resolved that yet. lastOrder is the highest order number when the plane noticed. Repairs, changes of signers, and
-// stopping or uninstalling an agent are never held, because delaying them is the greater risk.
+// resolved that yet. lastOrder is the highest order number when the plane noticed. Repairs and changes of signers are never
+// held, because delaying them is the greater risk. An uninstall is held: it may have been cancelled, and cannot be undone.
 func (e *Entry) HeldByRollback(lastOrder uint64) bool {
-	isUrgent := e.Terms.Repair || e.Terms.Kind == wire.KindSigners || e.Terms.Kind == wire.KindUpkeep
+	isUrgent := e.Terms.Repair || e.Terms.Kind == wire.KindSigners
 	return e.Number <= lastOrder && !isUrgent
 }
 

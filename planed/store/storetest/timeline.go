@@ -33,7 +33,7 @@ func rollbackHoldsOlderOrders(t *testing.T, f Fixture) {
 	r.s = f.Open(t)
 
 	r.waits(plain, "plain", wire.OrderWaitsRollback)
-	for b, want := range map[*Box]string{plain: "", claimed: "", repair: "repair", removal: wire.KindSigners, uninstall: wire.KindUpkeep, later: "later"} {
+	for b, want := range map[*Box]string{plain: "", claimed: "", repair: "repair", removal: wire.KindSigners, uninstall: "", later: "later"} {
 		r.gets(b, want)
 	}
 
