@@ -15,8 +15,8 @@ import (
 	"github.com/creack/pty"
 
 	"fleet.example/fleet/core/cli/file"
-	"fleet.example/fleet/core/cli/support/factory"
 	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/invocation/factory"
 	"fleet.example/fleet/core/remote/reach"
 	"fleet.example/fleet/core/workstation/lookup"
 )

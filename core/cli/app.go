@@ -20,15 +20,15 @@ import (
 	"fleet.example/fleet/core/cli/rotate"
 	"fleet.example/fleet/core/cli/session"
 	"fleet.example/fleet/core/cli/signers"
-	"fleet.example/fleet/core/cli/support/cmdflags"
-	"fleet.example/fleet/core/cli/support/factory"
 	"fleet.example/fleet/core/cli/support/installenv"
+	"fleet.example/fleet/core/cli/support/relay"
 	"fleet.example/fleet/core/cli/support/teamautosave"
 	"fleet.example/fleet/core/cli/team"
 	"fleet.example/fleet/core/cli/trust"
 	"fleet.example/fleet/core/cli/workspace"
 	"fleet.example/fleet/core/command"
-	"fleet.example/fleet/core/remote/meet"
+	"fleet.example/fleet/core/invocation/cmdflags"
+	"fleet.example/fleet/core/invocation/factory"
 	"fleet.example/fleet/core/remote/reach"
 	"fleet.example/fleet/core/workstation/localstate"
 )
@@ -77,7 +77,7 @@ func program(getenv func(string) string, version string, commands []*command.Com
 func commands(b installenv.Build, via reach.Reach) []*command.Command {
 	return slices.Concat(
 		light(agent.Commands(b, via)...),
-		light(meet.Commands(via, meetingCommands)...),
+		light(relay.Commands(via, meetingCommands)...),
 		host.Commands(b),
 		install.Commands(b),
 		machine.Commands(via),

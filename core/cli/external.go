@@ -13,8 +13,8 @@ import (
 	"syscall"
 
 	"fleet.example/fleet/core/cli/complete"
-	"fleet.example/fleet/core/cli/support/factory"
 	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/invocation/factory"
 	"fleet.example/fleet/core/protocol/wire"
 )
 

@@ -7,8 +7,8 @@ import (
 	"fleet.example/fleet/core/cli/helpcodes"
 	"fleet.example/fleet/core/cli/install"
 	"fleet.example/fleet/core/cli/order"
-	"fleet.example/fleet/core/cli/support/factory"
 	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/invocation/factory"
 	"fleet.example/fleet/core/remote/fanout"
 	"fleet.example/fleet/core/workstation/localstate"
 )

@@ -9,9 +9,9 @@ import (
 
 	"golang.org/x/crypto/ssh"
 
-	"fleet.example/fleet/core/cli/support/cmdflags"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/invocation/cmdflags"
 	fleetssh "fleet.example/fleet/core/ssh"
 	"fleet.example/fleet/core/workstation/localstate"
 )

@@ -7,8 +7,8 @@ import (
 	"path/filepath"
 	"strings"
 
-	"fleet.example/fleet/core/cli/support/cmdflags"
-	"fleet.example/fleet/core/cli/support/factory"
+	"fleet.example/fleet/core/invocation/cmdflags"
+	"fleet.example/fleet/core/invocation/factory"
 	"fleet.example/fleet/core/system/clipath"
 )
 

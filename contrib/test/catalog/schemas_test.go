@@ -45,7 +45,8 @@ func documentsInSource(t *testing.T) map[string][]types.Type {
 				}
 			}
 		case *ast.TypeSpec:
-			if strings.HasPrefix(p.PkgPath+"/", module+"core/cli/") || strings.HasPrefix(p.PkgPath, module+"core/remote/") || p.Name == "cli" {
+			if strings.HasPrefix(p.PkgPath+"/", module+"core/cli/") || strings.HasPrefix(p.PkgPath, module+"core/remote/") ||
+				strings.HasPrefix(p.PkgPath, module+"core/invocation/") || p.Name == "cli" {
 				structs = append(structs, p.TypesInfo.Defs[n.Name].Type())
 			}
 		}

@@ -96,7 +96,7 @@ func TestSSHHintsNameNoFlagThatCommandsLack(t *testing.T) {
 func TestCommandsPrintTimesInOneForm(t *testing.T) {
 	eachSourceNode(t, func(path string, n ast.Node) {
 		name, is := n.(*ast.SelectorExpr)
-		printsForPeople := below(path, "core/cli", "core/keyring", "core/mux", "core/remote", "core/ssh", "core/workstation/teamdir")
+		printsForPeople := below(path, "core/cli", "core/invocation", "core/keyring", "core/mux", "core/remote", "core/ssh", "core/workstation/teamdir")
 		writesLog := path == "core/mux/server/call.go" // the time of a panic
 		if is && printsForPeople && !writesLog && slices.Contains([]string{"RFC3339", "RFC1123", "TimeOnly"}, name.Sel.Name) {
 			t.Errorf("%s: use printable.Time, not time.%s", path, name.Sel.Name)

@@ -118,6 +118,19 @@ func TestImportsGoInOneDirection(t *testing.T) {
 	}
 }
 
+func TestOnlyCommandsImportCommands(t *testing.T) {
+	for _, p := range ours(t) {
+		if !below(p.ImportPath, module+"core") || below(p.ImportPath, module+"core/cli") {
+			continue
+		}
+		for _, imp := range p.Imports {
+			if below(imp, module+"core/cli") {
+				t.Errorf("%s imports %s; pass it values, or move the shared part to core/invocation", p.ImportPath, imp)
+			}
+		}
+	}
+}
+
 func TestWireImportsOnlyStandardLibrary(t *testing.T) {
 	for _, p := range ours(t) {
 		if !below(p.ImportPath, module+"core/protocol/wire") {

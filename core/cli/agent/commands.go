@@ -4,14 +4,14 @@ package agent
 
 import (
 	"fleet.example/fleet/core/cli/support/installenv"
+	"fleet.example/fleet/core/cli/support/relay"
 	"fleet.example/fleet/core/command"
-	"fleet.example/fleet/core/remote/meet"
 	"fleet.example/fleet/core/remote/reach"
 )
 
 // Commands returns the commands of this package.
 func Commands(b installenv.Build, via reach.Reach) []*command.Command {
-	return append(meet.Commands(via, meetingCommands),
+	return append(relay.Commands(via, meetingCommands),
 		probeCommand(via),
 		proxyCommand(b),
 		restartCommand(via),

@@ -4,7 +4,7 @@ import (
 	"context"
 	"fmt"
 
-	"fleet.example/fleet/core/cli/support/factory"
+	"fleet.example/fleet/core/invocation/factory"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/remote/fanout"
 	"fleet.example/fleet/core/remote/reach"

@@ -12,11 +12,11 @@ import (
 	"runtime"
 	"slices"
 
-	"fleet.example/fleet/core/cli/support/factory"
 	"fleet.example/fleet/core/cli/support/installenv"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/install/artifact"
+	"fleet.example/fleet/core/invocation/factory"
 	"fleet.example/fleet/core/plugin/lock"
 	"fleet.example/fleet/core/system/rmtree"
 	"fleet.example/fleet/plugins/firstparty"

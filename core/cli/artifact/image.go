@@ -3,10 +3,10 @@ package artifact
 import (
 	"context"
 
-	"fleet.example/fleet/core/cli/support/factory"
 	"fleet.example/fleet/core/cli/support/installenv"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/invocation/factory"
 )
 
 // ImageCommand returns fleet image. Its subcommands also exist as fleet artifact bundle --image, fleet artifact images

@@ -3,10 +3,10 @@ package artifact
 import (
 	"context"
 
-	"fleet.example/fleet/core/cli/support/factory"
 	"fleet.example/fleet/core/cli/support/installenv"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/install/artifact"
+	"fleet.example/fleet/core/invocation/factory"
 )
 
 func verifyCommand(b installenv.Build) *command.Command {

@@ -4,9 +4,9 @@ import (
 	"context"
 	"fmt"
 
-	"fleet.example/fleet/core/cli/support/factory"
 	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/invocation/factory"
 	"fleet.example/fleet/core/protocol/wire"
 )
 

@@ -6,11 +6,11 @@ import (
 	"os/exec"
 	"syscall"
 
-	"fleet.example/fleet/core/cli/support/factory"
 	"fleet.example/fleet/core/cli/support/installenv"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/depot/serveflag"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/invocation/factory"
 	"fleet.example/fleet/core/system/clipath"
 	"fleet.example/fleet/core/workstation/localstate"
 )

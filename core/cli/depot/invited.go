@@ -3,8 +3,8 @@ package depot
 import (
 	"context"
 
-	"fleet.example/fleet/core/cli/support/factory"
 	"fleet.example/fleet/core/depot"
+	"fleet.example/fleet/core/invocation/factory"
 	"fleet.example/fleet/core/protocol/invitation"
 	"fleet.example/fleet/core/protocol/signerfile"
 	"fleet.example/fleet/core/workstation/localstate"

@@ -10,7 +10,7 @@ import (
 	"sync"
 	"time"
 
-	"fleet.example/fleet/core/cli/support/factory"
+	"fleet.example/fleet/core/invocation/factory"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/system/durable"
 )

@@ -11,10 +11,10 @@ import (
 	"sync"
 	"time"
 
-	"fleet.example/fleet/core/cli/support/cmdflags"
 	"fleet.example/fleet/core/client/agentclient"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/invocation/cmdflags"
 	"fleet.example/fleet/core/protocol/filecopy"
 	"fleet.example/fleet/core/protocol/filecopy/zstdcodec"
 	"fleet.example/fleet/core/protocol/wire"

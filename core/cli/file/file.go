@@ -7,9 +7,9 @@ import (
 	"strings"
 	"syscall"
 
-	"fleet.example/fleet/core/cli/support/factory"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/invocation/factory"
 	"fleet.example/fleet/core/remote/reach"
 	"fleet.example/fleet/core/text/printable"
 	"fleet.example/fleet/core/workstation/lookup"

@@ -7,9 +7,9 @@ import (
 	"fmt"
 	"strings"
 
-	"fleet.example/fleet/core/cli/support/factory"
 	"fleet.example/fleet/core/cli/support/installenv"
 	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/invocation/factory"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/system/hostshell"
 	"fleet.example/fleet/plugins/sdk"

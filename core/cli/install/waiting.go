@@ -8,9 +8,9 @@ import (
 	"slices"
 	"strings"
 
-	"fleet.example/fleet/core/cli/support/factory"
 	"fleet.example/fleet/core/cli/support/termtable"
 	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/invocation/factory"
 	"fleet.example/fleet/core/keyring"
 	"fleet.example/fleet/core/protocol/join"
 	"fleet.example/fleet/core/text/nameset"

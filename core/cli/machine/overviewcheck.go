@@ -7,9 +7,9 @@ import (
 	"slices"
 	"strings"
 
-	"fleet.example/fleet/core/cli/support/factory"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/invocation/factory"
 	"fleet.example/fleet/core/protocol/alertkind"
 	"fleet.example/fleet/core/workstation/advice"
 )

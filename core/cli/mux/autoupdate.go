@@ -8,12 +8,12 @@ import (
 
 	"golang.org/x/crypto/ssh"
 
-	"fleet.example/fleet/core/cli/support/cmdflags"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/install"
 	"fleet.example/fleet/core/install/addplugins"
 	"fleet.example/fleet/core/install/artifact"
+	"fleet.example/fleet/core/invocation/cmdflags"
 	"fleet.example/fleet/core/keyring"
 	"fleet.example/fleet/core/mux/server"
 	"fleet.example/fleet/core/protocol/wire"

@@ -7,9 +7,9 @@ import (
 	"slices"
 	"strings"
 
-	"fleet.example/fleet/core/cli/support/cmdflags"
 	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/invocation/cmdflags"
 	"fleet.example/fleet/core/mux/quick"
 	"fleet.example/fleet/core/mux/server"
 	"fleet.example/fleet/core/remote/reach"

@@ -17,10 +17,10 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"fleet.example/fleet/core/cli/support/factory"
 	"fleet.example/fleet/core/cli/support/installenv"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/invocation/factory"
 	"fleet.example/fleet/core/mux"
 	"fleet.example/fleet/core/mux/server"
 	"fleet.example/fleet/core/protocol/wire"

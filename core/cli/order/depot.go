@@ -6,9 +6,9 @@ import (
 	"io"
 
 	"fleet.example/fleet/core/cli/support/batchcmd/follow"
-	"fleet.example/fleet/core/cli/support/factory"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/fault/remedy"
+	"fleet.example/fleet/core/invocation/factory"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/remote/fanout"
 	"fleet.example/fleet/core/remote/reach"

@@ -8,10 +8,10 @@ import (
 	"io"
 	"strings"
 
-	"fleet.example/fleet/core/cli/support/factory"
 	"fleet.example/fleet/core/cli/support/planeops"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/invocation/factory"
 	"fleet.example/fleet/core/protocol/signerfile"
 	"fleet.example/fleet/core/text/phrase"
 	"fleet.example/fleet/core/text/textfile"

@@ -3,8 +3,8 @@ package people
 import (
 	"context"
 
-	"fleet.example/fleet/core/cli/support/factory"
 	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/invocation/factory"
 )
 
 type personKeyRmOptions struct {

@@ -3,9 +3,9 @@ package people
 import (
 	"context"
 
-	"fleet.example/fleet/core/cli/support/factory"
 	"fleet.example/fleet/core/cli/support/planeops"
 	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/invocation/factory"
 )
 
 func personLockCommand() *command.Command {

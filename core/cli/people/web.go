@@ -10,9 +10,9 @@ import (
 
 	"github.com/mdp/qrterminal/v3"
 
-	"fleet.example/fleet/core/cli/support/factory"
 	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/invocation/factory"
 	"fleet.example/fleet/core/protocol/wire"
 )
 

@@ -6,8 +6,8 @@ import (
 	"strings"
 	"time"
 
-	"fleet.example/fleet/core/cli/support/factory"
 	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/invocation/factory"
 	"fleet.example/fleet/core/protocol/wire"
 )
 

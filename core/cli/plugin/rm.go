@@ -3,9 +3,9 @@ package plugin
 import (
 	"context"
 
-	"fleet.example/fleet/core/cli/support/factory"
 	"fleet.example/fleet/core/cli/support/installenv"
 	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/invocation/factory"
 )
 
 type removeOptions struct {

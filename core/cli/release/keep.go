@@ -5,9 +5,9 @@ import (
 	"fmt"
 	"slices"
 
-	"fleet.example/fleet/core/cli/support/factory"
 	"fleet.example/fleet/core/cli/support/releasecmd"
 	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/invocation/factory"
 	"fleet.example/fleet/core/remote/reach"
 	"fleet.example/fleet/core/workstation/release"
 )

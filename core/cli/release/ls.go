@@ -8,11 +8,11 @@ import (
 	"strconv"
 
 	"fleet.example/fleet/core/cli/support/batchcmd"
-	"fleet.example/fleet/core/cli/support/factory"
 	"fleet.example/fleet/core/cli/support/releasecmd"
 	"fleet.example/fleet/core/cli/support/termtable"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault/remedy"
+	"fleet.example/fleet/core/invocation/factory"
 	"fleet.example/fleet/core/protocol/releasestate"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/remote/reach"

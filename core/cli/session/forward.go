@@ -10,13 +10,12 @@ import (
 	"sync"
 	"time"
 
-	"fleet.example/fleet/core/cli/support/factory"
 	"fleet.example/fleet/core/client/agentclient"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/invocation/factory"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/remote/attach"
-	"fleet.example/fleet/core/remote/meet"
 	"fleet.example/fleet/core/remote/reach"
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/core/system/backoff"
@@ -187,7 +186,7 @@ func forwardAll(ctx context.Context, agent *reach.Agent, plan forwardPlan, sessi
 			return err
 		}
 	}
-	if session != "" || f.status != nil || meet.IsMeeting(agent.Target) {
+	if session != "" || f.status != nil || reach.IsRelayed(agent.Target) {
 		f.wg.Go(func() { f.follow(ctx, session, cancel) })
 	}
 	<-ctx.Done()

@@ -5,11 +5,11 @@ import (
 	"io"
 	"time"
 
-	"fleet.example/fleet/core/cli/support/factory"
 	"fleet.example/fleet/core/cli/support/planeops"
 	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/invocation/factory"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/protocol/wire/logtext"
 	"fleet.example/fleet/core/remote/fanout"

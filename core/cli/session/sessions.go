@@ -9,13 +9,13 @@ import (
 	"time"
 
 	"fleet.example/fleet/core/cli/support/agentmaint"
-	"fleet.example/fleet/core/cli/support/factory"
+	"fleet.example/fleet/core/cli/support/relay"
 	"fleet.example/fleet/core/cli/support/termtable"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/invocation/factory"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/remote/fanout"
-	"fleet.example/fleet/core/remote/meet"
 	"fleet.example/fleet/core/remote/reach"
 	"fleet.example/fleet/core/text/printable"
 	"fleet.example/fleet/core/workstation/batch"
@@ -79,7 +79,7 @@ func runSessions(ctx context.Context, c *factory.Call, via reach.Reach, opts ses
 	if opts.watch && c.JSON {
 		return fault.Usagef("cannot use --json with --watch, which prints continuously").WithHint("use --jsonl")
 	}
-	ctx, machines, err := meet.SelectFew(ctx, c, selection, via.Find)
+	ctx, machines, err := relay.SelectFew(ctx, c, selection, via.Find)
 	if err != nil {
 		return err
 	}

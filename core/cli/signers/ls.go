@@ -12,12 +12,12 @@ import (
 	"time"
 
 	"fleet.example/fleet/core/cli/support/agentmaint"
-	"fleet.example/fleet/core/cli/support/factory"
 	"fleet.example/fleet/core/cli/support/installenv"
 	"fleet.example/fleet/core/cli/support/termtable"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/install"
+	"fleet.example/fleet/core/invocation/factory"
 	"fleet.example/fleet/core/protocol/signerfile"
 	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/protocol/wire"

@@ -5,8 +5,8 @@ import (
 	"slices"
 	"strings"
 
-	"fleet.example/fleet/core/cli/support/factory"
 	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/invocation/factory"
 	"fleet.example/fleet/core/workstation/localstate"
 	"fleet.example/fleet/core/workstation/team"
 )

@@ -8,8 +8,6 @@ import (
 	"time"
 
 	"fleet.example/fleet/core/cli/people"
-	"fleet.example/fleet/core/cli/support/cmdflags"
-	"fleet.example/fleet/core/cli/support/factory"
 	"fleet.example/fleet/core/cli/support/installenv"
 	"fleet.example/fleet/core/cli/support/releasecmd"
 	"fleet.example/fleet/core/cli/support/teamautosave"
@@ -17,6 +15,8 @@ import (
 	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/fault/remedy"
+	"fleet.example/fleet/core/invocation/cmdflags"
+	"fleet.example/fleet/core/invocation/factory"
 	"fleet.example/fleet/core/protocol/invitation"
 	"fleet.example/fleet/core/protocol/signerfile"
 	"fleet.example/fleet/core/protocol/wire"

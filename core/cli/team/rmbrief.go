@@ -6,8 +6,8 @@ import (
 	"slices"
 	"strings"
 
-	"fleet.example/fleet/core/cli/support/cmdflags"
 	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/invocation/cmdflags"
 	"fleet.example/fleet/core/text/nameset"
 	"fleet.example/fleet/core/text/phrase"
 	"fleet.example/fleet/core/workstation/team"

@@ -13,7 +13,6 @@ import (
 	"sync"
 
 	"fleet.example/fleet/core/cli/support/agentmaint"
-	"fleet.example/fleet/core/cli/support/factory"
 	"fleet.example/fleet/core/cli/support/installenv"
 	"fleet.example/fleet/core/client/compat"
 	"fleet.example/fleet/core/command"
@@ -22,6 +21,7 @@ import (
 	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/fault/tooold"
 	"fleet.example/fleet/core/install"
+	"fleet.example/fleet/core/invocation/factory"
 	"fleet.example/fleet/core/protocol/signerfile"
 	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/protocol/wire"

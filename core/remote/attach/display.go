@@ -11,7 +11,6 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire/frame"
-	"fleet.example/fleet/core/remote/meet"
 	"fleet.example/fleet/core/remote/reach"
 	"fleet.example/fleet/core/text/ansi"
 )
@@ -127,7 +126,7 @@ func (g *gaps) summarize() {
 // skipNote names a file and not a pager, for which the program would have to wait.
 func (g *gaps) skipNote(size int64) string {
 	machine := command.Quote(g.agent.Target.Name())
-	if meet.IsMeeting(g.agent.Target) {
+	if reach.IsRelayed(g.agent.Target) {
 		machine = "--via-depot " + machine
 	}
 	return fmt.Sprintf("fleet: skipped %d bytes; to save all retained output (until Ctrl-C): fleet attach %s %s </dev/null >%[3]s.log", size, machine, *g.streams.Session)

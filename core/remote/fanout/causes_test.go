@@ -9,8 +9,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"fleet.example/fleet/core/cli/support/factory"
 	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/invocation/factory"
 	"fleet.example/fleet/core/workstation/lookup"
 )
 

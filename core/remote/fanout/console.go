@@ -8,8 +8,8 @@ import (
 	"regexp"
 	"sync"
 
-	"fleet.example/fleet/core/cli/support/factory"
 	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/invocation/factory"
 	"fleet.example/fleet/core/text/printable"
 )
 

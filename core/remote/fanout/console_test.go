@@ -7,8 +7,8 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"fleet.example/fleet/core/cli/support/factory"
 	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/invocation/factory"
 )
 
 // screen passes for a terminal, and records what it gets.

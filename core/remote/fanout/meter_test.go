@@ -9,8 +9,8 @@ import (
 
 	"github.com/creack/pty"
 
-	"fleet.example/fleet/core/cli/support/factory"
 	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/invocation/factory"
 )
 
 func TestProgressIsShownOnlyOnTerminal(t *testing.T) {

@@ -5,8 +5,8 @@ import (
 	"maps"
 	"slices"
 
-	"fleet.example/fleet/core/cli/support/factory"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/invocation/factory"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/nameset"
 	"fleet.example/fleet/core/text/phrase"

@@ -5,8 +5,8 @@ import (
 	"net"
 	"slices"
 
-	"fleet.example/fleet/core/cli/support/factory"
 	"fleet.example/fleet/core/client/agentclient"
+	"fleet.example/fleet/core/invocation/factory"
 	"fleet.example/fleet/core/mux"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/localstate"

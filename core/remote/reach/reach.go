@@ -7,11 +7,11 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"fleet.example/fleet/core/cli/support/cmdflags"
-	"fleet.example/fleet/core/cli/support/factory"
 	"fleet.example/fleet/core/client/agentclient"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/invocation/cmdflags"
+	"fleet.example/fleet/core/invocation/factory"
 	"fleet.example/fleet/core/mux"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/remote/fanout"

@@ -3,9 +3,9 @@ package reach
 import (
 	"context"
 
-	"fleet.example/fleet/core/cli/support/factory"
 	"fleet.example/fleet/core/client/agentclient"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/invocation/factory"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/remote/fanout"
 	"fleet.example/fleet/core/workstation/lookup"
@@ -24,13 +24,19 @@ type Target interface {
 	Close() error
 }
 
+// IsRelayed reports whether the target is reached through the depot. Unlike an SSH link, a relay can end for good.
+func IsRelayed(t Target) bool {
+	_, is := t.(interface{ Relayed() })
+	return is
+}
+
 // Reach finds machines and connects to their agents.
 type Reach struct {
 	// Find resolves a MACHINE argument.
 	Find fanout.Find
 	// Open prepares the connection to the agent of one machine.
 	Open func(ctx context.Context, c *factory.Call, m lookup.Machine) (Target, error)
-	// OpenMeeting is like Open, for a machine that waits at a depot. Package meet calls it.
+	// OpenMeeting is like Open, for a machine that waits at a depot. Package relay calls it.
 	OpenMeeting func(ctx context.Context, c *factory.Call, m lookup.Machine, pass *wire.MeetingPass) (Target, error)
 	// Behalf is set only when the mux runs a command for another fleet process. It represents that process.
 	Behalf Behalf

@@ -6,10 +6,10 @@ import (
 	"strconv"
 	"time"
 
-	"fleet.example/fleet/core/cli/support/factory"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/fault/tooold"
 	"fleet.example/fleet/core/install"
+	"fleet.example/fleet/core/invocation/factory"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/localstate"
 )

@@ -1,8 +1,8 @@
 package batchcmd
 
 import (
-	"fleet.example/fleet/core/cli/support/cmdflags"
 	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/invocation/cmdflags"
 	"fleet.example/fleet/core/remote/fanout"
 	"fleet.example/fleet/core/workstation/batch"
 )

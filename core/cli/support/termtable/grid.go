@@ -7,8 +7,8 @@ import (
 	"strings"
 	"unicode/utf8"
 
-	"fleet.example/fleet/core/cli/support/cmdflags"
 	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/invocation/cmdflags"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/phrase"
 	"fleet.example/fleet/core/text/printable"

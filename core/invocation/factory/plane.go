@@ -4,10 +4,10 @@ import (
 	"cmp"
 	"slices"
 
-	"fleet.example/fleet/core/cli/support/cmdflags"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/fault/remedy"
+	"fleet.example/fleet/core/invocation/cmdflags"
 	"fleet.example/fleet/core/workstation/localstate"
 )
 

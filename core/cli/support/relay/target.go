@@ -1,4 +1,4 @@
-package meet
+package relay
 
 import (
 	"cmp"
@@ -11,11 +11,11 @@ import (
 	"time"
 
 	"fleet.example/fleet/core/cli/support/batchcmd/follow"
-	"fleet.example/fleet/core/cli/support/factory"
 	"fleet.example/fleet/core/client/agentclient"
 	"fleet.example/fleet/core/client/proxy"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/invocation/factory"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/remote/reach"
 	"fleet.example/fleet/core/secret"
@@ -49,12 +49,6 @@ type target struct {
 
 	stop    context.CancelFunc
 	keeping sync.WaitGroup
-}
-
-// IsMeeting reports whether a target is at a meeting. Unlike a link, a meeting can end for good.
-func IsMeeting(t reach.Target) bool {
-	_, is := t.(*lasting)
-	return is
 }
 
 // connectAtDepot returns a target when the machine has answered at the depot.

@@ -3,8 +3,8 @@ package factory
 import (
 	"strings"
 
-	"fleet.example/fleet/core/cli/support/cmdflags"
 	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/invocation/cmdflags"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/localstate"
 )

@@ -1,4 +1,4 @@
-package meet
+package relay
 
 import (
 	"context"
@@ -43,6 +43,9 @@ func newLasting(m *meeter, first *target) *lasting {
 	l.current.Store(first)
 	return l
 }
+
+// Relayed marks the target for reach.IsRelayed.
+func (l *lasting) Relayed() {}
 
 // Attend is called by reach.Agent.Attend.
 func (l *lasting) Attend(p reach.Person) { l.meeter.person.Store(&p) }

@@ -1,11 +1,11 @@
-package meet
+package relay
 
 import (
 	"context"
 	"slices"
 
-	"fleet.example/fleet/core/cli/support/cmdflags"
-	"fleet.example/fleet/core/cli/support/factory"
+	"fleet.example/fleet/core/invocation/cmdflags"
+	"fleet.example/fleet/core/invocation/factory"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/remote/fanout"
 	"fleet.example/fleet/core/workstation/lookup"

@@ -3,8 +3,8 @@ package factory
 import (
 	"cmp"
 
-	"fleet.example/fleet/core/cli/support/cmdflags"
 	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/invocation/cmdflags"
 	"fleet.example/fleet/core/keyring"
 	"fleet.example/fleet/core/protocol/invitation"
 	"fleet.example/fleet/core/workstation/localstate"

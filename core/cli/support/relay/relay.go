@@ -1,4 +1,4 @@
-// Package meet lets a command reach a machine at the built-in depot, as one more kind of reach.Target (R50).
+// Package relay lets a command reach a machine at the built-in depot, as one more kind of reach.Target (R50).
 //
 // # Invariants
 //
@@ -14,7 +14,7 @@
 //   - A command withdraws the orders that it has submitted and not used.
 //
 // The package must not know what a command asks of an agent.
-package meet
+package relay
 
 import (
 	"context"
@@ -28,12 +28,12 @@ import (
 	"time"
 
 	"fleet.example/fleet/core/cli/support/batchcmd"
-	"fleet.example/fleet/core/cli/support/cmdflags"
-	"fleet.example/fleet/core/cli/support/factory"
 	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/invocation/cmdflags"
+	"fleet.example/fleet/core/invocation/factory"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/remote/fanout"
 	"fleet.example/fleet/core/remote/reach"
