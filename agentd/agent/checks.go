@@ -145,7 +145,7 @@ func (a *Agent) measure() (wire.Capacity, error) {
 	c.Sessions = a.sessions.Running()
 	if r := a.orders.Load(); r != nil && c.Sessions > 0 {
 		for _, e := range r.Journal.Orders() {
-			if e.State == wire.OrderRunning && !e.Meeting && c.Sessions > 0 { // each order runs as a session, so do not count it twice
+			if e.State == wire.OrderRunning && !e.Relay && c.Sessions > 0 { // each order runs as a session, so do not count it twice
 				c.Orders++
 				c.Sessions--
 			}

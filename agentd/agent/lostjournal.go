@@ -12,7 +12,7 @@ import (
 )
 
 // A new journal of orders has a new key, so the machine refuses all orders until people know that key. It announces the
-// key in a blocker, in a form that the plane cannot forge (order.Address.Announcement).
+// key in a blocker, in a form that the plane cannot forge (order.AudienceKey.Announcement).
 
 // journalNote is the content of the file that shows whether the journal was replaced.
 type journalNote struct {
@@ -65,7 +65,7 @@ func (a *Agent) mendJournal() (intact bool) {
 		return false
 	}
 	if !r.Journal.Intact() {
-		if r.Gate.Address.Audience != OrderAudience(a.Dirs.Data) {
+		if r.Gate.Own.Audience != OrderAudience(a.Dirs.Data) {
 			return false
 		}
 		if err := r.Journal.Rewrite(); err != nil {
@@ -88,8 +88,8 @@ func (a *Agent) journalBlocker() *wire.Blocker {
 	}
 	b := &wire.Blocker{Code: wire.OrderJournalLost, Severity: wire.SeverityBlock,
 		Detail: "the machine lost its order journal, and rejects orders from any workstation that does not have its new encryption key" +
-			r.Gate.Address.SignedNote(a.signingKey(), a.store.Machine()),
-		Remedy: "run fleet host audience MACHINE " + r.Gate.Address.Announcement() + " and submit an order"}
+			r.Gate.Own.SignedNote(a.signingKey(), a.store.Machine()),
+		Remedy: "run fleet host audience MACHINE " + r.Gate.Own.Announcement() + " and submit an order"}
 	if r.Journal.Unused() {
 		return b
 	}

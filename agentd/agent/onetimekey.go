@@ -7,7 +7,7 @@ import (
 
 	"fleet.example/fleet/agentd/order"
 	"fleet.example/fleet/core/protocol/join"
-	address "fleet.example/fleet/core/protocol/order"
+	orderformat "fleet.example/fleet/core/protocol/order"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/core/system/agentpath"
@@ -16,16 +16,16 @@ import (
 
 // oneTimeKey is the content of agentpath.OneTimeKeyFile (R7).
 type oneTimeKey struct {
-	Address string `json:"address"`
-	Key     string `json:"key"`
-	// Own is the machine's address when it joined. The key is void with any other, because a new journal or a copy of the
+	AudienceKey string `json:"address"`
+	Key         string `json:"key"`
+	// Own is the machine's audience and key when it joined. The key is void with any other, because a new journal or a copy of the
 	// disk would run the orders again.
 	Own   string    `json:"own"`
 	Until wire.Time `json:"until"` // by then, all orders from before the machine joined have expired
 }
 
 // AdoptOneTime lets the machine accept the orders for the one-time key of its admission. It returns the machine's own keys.
-func AdoptOneTime(data string, admission *join.Admission, own address.Address) (join.Keys, error) {
+func AdoptOneTime(data string, admission *join.Admission, own orderformat.AudienceKey) (join.Keys, error) {
 	oneTime := admission.OneTime
 	public, err := oneTime.Public()
 	if err != nil {
@@ -37,15 +37,15 @@ func AdoptOneTime(data string, admission *join.Admission, own address.Address) (
 	}
 	// The machine's clock cannot date the join: it may be in 1970 now, and be set before the orders arrive.
 	until := wire.Time{Time: admission.ExpiresAt.Add(wire.MaxOrderLife + 24*time.Hour)}
-	content, err := json.Marshal(oneTimeKey{public.Address.String(), oneTime.Key.Reveal(), own.String(), until})
+	content, err := json.Marshal(oneTimeKey{public.AudienceKey.String(), oneTime.Key.Reveal(), own.String(), until})
 	if err == nil {
 		err = durable.WriteFile(filepath.Join(data, agentpath.OneTimeKeyFile), content, 0o600)
 	}
 	return keys, err
 }
 
-// OwnKeys returns the public keys of a machine with this address. It creates the signing key if there is none.
-func OwnKeys(data string, own address.Address) (join.Keys, error) {
+// OwnKeys returns the public keys of a machine with this audience and key. It creates the signing key if there is none.
+func OwnKeys(data string, own orderformat.AudienceKey) (join.Keys, error) {
 	if err := createSigningKey(data); err != nil {
 		return join.Keys{}, err
 	}
@@ -53,25 +53,25 @@ func OwnKeys(data string, own address.Address) (join.Keys, error) {
 	if err != nil {
 		return join.Keys{}, err
 	}
-	return join.Keys{Address: own, Signing: signing.Public()}, nil
+	return join.Keys{AudienceKey: own, Signing: signing.Public()}, nil
 }
 
-// readOneTimeKey returns the one-time key and its address, or a nil key. It removes a key that has expired.
-func readOneTimeKey(data string, own address.Address, now time.Time) (address.Address, order.Opener) {
+// readOneTimeKey returns the public and the private part of the one-time key, or a nil key. It removes a key that has expired.
+func readOneTimeKey(data string, own orderformat.AudienceKey, now time.Time) (orderformat.AudienceKey, order.Opener) {
 	file := filepath.Join(data, agentpath.OneTimeKeyFile)
 	var kept oneTimeKey
 	content, err := durable.ReadPrivate(file, 1<<10)
 	if err != nil || json.Unmarshal(content, &kept) != nil {
-		return address.Address{}, nil
+		return orderformat.AudienceKey{}, nil
 	}
 	if now.After(kept.Until.Time) {
 		durable.Remove(file) // it stays void if this fails
-		return address.Address{}, nil
+		return orderformat.AudienceKey{}, nil
 	}
-	at, addressErr := address.ParseAddress(kept.Address)
-	key, keyErr := address.ParseKey(secret.Of(kept.Key))
+	at, addressErr := orderformat.ParseAudienceKey(kept.AudienceKey)
+	key, keyErr := orderformat.ParseKey(secret.Of(kept.Key))
 	if addressErr != nil || keyErr != nil || kept.Own != own.String() {
-		return address.Address{}, nil
+		return orderformat.AudienceKey{}, nil
 	}
 	return at, key
 }

@@ -19,7 +19,7 @@ func TestOneTimeKeyOutlastsSettingOfClock(t *testing.T) { // R7
 	if err != nil {
 		t.Fatal(err)
 	}
-	data, own := t.TempDir(), address.Address{Audience: "audience", Recipient: "recipient"}
+	data, own := t.TempDir(), address.AudienceKey{Audience: "audience", EncryptionKey: "recipient"}
 	if err := os.WriteFile(filepath.Join(data, agentpath.InstallationFile), []byte(strings.Repeat("ab", 16)), 0o600); err != nil {
 		t.Fatal(err)
 	}

@@ -14,7 +14,7 @@ import (
 	"fleet.example/fleet/agentd/order"
 	"fleet.example/fleet/agentd/plane"
 	"fleet.example/fleet/agentd/signers"
-	address "fleet.example/fleet/core/protocol/order"
+	orderformat "fleet.example/fleet/core/protocol/order"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/system/agentpath"
 )
@@ -43,7 +43,7 @@ func (a *Agent) runOrders(ctx context.Context, tried func()) {
 	r.PlaneNow = a.planeNow
 	r.Zone = clock.Zone
 	r.Signers = a.readableSigners
-	r.MeetingsOff = a.meetingsOff
+	r.RelaysOff = a.relaysOff
 	a.endUntrustedSessions()
 	sessions.rebootStrands = a.rebootStrands
 	sessions.runtime = a.Dirs.Runtime
@@ -65,10 +65,10 @@ func (a *Agent) runOrders(ctx context.Context, tried func()) {
 
 // NewGate returns the gate for the keys and the signers in a data directory. The caller sets its Lists.
 func NewGate(data string, j *order.Journal, machine func() string, now func() time.Time) *order.Gate {
-	own := address.Address{Audience: OrderAudience(data), Recipient: j.Recipient()}
-	return &order.Gate{Machine: machine, Key: j, Address: own,
+	own := orderformat.AudienceKey{Audience: OrderAudience(data), EncryptionKey: j.Recipient()}
+	return &order.Gate{Machine: machine, Key: j, Own: own,
 		Signature: order.SignedBy(func() ([]wire.Signer, error) { return signers.Readable(data) }),
-		OneTime:   func() (address.Address, order.Opener) { return readOneTimeKey(data, own, now()) }}
+		OneTime:   func() (orderformat.AudienceKey, order.Opener) { return readOneTimeKey(data, own, now()) }}
 }
 
 func (a *Agent) readableSigners() ([]wire.Signer, error) { return signers.Readable(a.Dirs.Data) }
@@ -166,7 +166,7 @@ func (a *Agent) readSigners() error {
 // not open.
 func (a *Agent) orderRecipient() string {
 	if r := a.startedRunner(); r != nil {
-		return r.Gate.Address.Recipient
+		return r.Gate.Own.EncryptionKey
 	}
 	return ""
 }

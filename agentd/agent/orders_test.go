@@ -5,7 +5,7 @@ import (
 	"testing/synctest"
 
 	"fleet.example/fleet/agentd/order"
-	address "fleet.example/fleet/core/protocol/order"
+	orderformat "fleet.example/fleet/core/protocol/order"
 )
 
 // A client takes an empty recipient for a sign that the agent is too old for orders.
@@ -16,7 +16,7 @@ func TestEarlyRequestWaitsForJournal(t *testing.T) {
 		answer := make(chan string, 1)
 		go func() { answer <- a.orderRecipient() }()
 		synctest.Wait()
-		a.orders.Store(&order.Runner{Gate: &order.Gate{Address: address.Address{Recipient: "key"}}})
+		a.orders.Store(&order.Runner{Gate: &order.Gate{Own: orderformat.AudienceKey{EncryptionKey: "key"}}})
 		close(tried)
 		if got := <-answer; got != "key" {
 			t.Errorf("the recipient is %q", got)

@@ -43,8 +43,8 @@ func (s *orderSessions) Start(ctx context.Context, o *wire.Order, id string, beg
 		s.sessions.Log.Warn("starting an order without the saved login environment; run fleet install to save it again", "error", unusable)
 	}
 	ctx = login.With(ctx, kept)
-	if o.Meeting != nil {
-		return s.startMeeting(ctx, o, id, begin)
+	if o.Relay != nil {
+		return s.startRelay(ctx, o, id, begin)
 	}
 	if o.Release != nil {
 		return s.startRelease(ctx, o, id, begin)

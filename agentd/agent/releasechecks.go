@@ -33,12 +33,12 @@ func authorOf(o *wire.Order, signer wire.Signer) string {
 }
 
 // of returns the check that stays after an order, or nil.
-func (a releaseChecks) of(o *wire.Order, req wire.SessionRequest) *release.Check {
+func (a releaseChecks) of(o *wire.Order, req wire.SessionRequest) *release.HealthScript {
 	if o.Phases == nil || o.Phases.Verify == nil || o.Release.Removes() {
 		return nil
 	}
 	verify := o.Phases.Verify
-	c := &release.Check{Script: verify.Content, Env: map[string]wire.Exact{}, Dir: wire.Exact(req.Dir)}
+	c := &release.HealthScript{Script: verify.Content, Env: map[string]wire.Exact{}, Dir: wire.Exact(req.Dir)}
 	c.Argv = []wire.Exact{wire.Exact(shim.ScriptName(string(verify.Name)))}
 	if len(o.Script) > 0 {
 		c.Argv = append(c.Argv, o.Argv[1:]...)
@@ -81,12 +81,12 @@ func (a releaseChecks) adopt(o *wire.Order, signer wire.Signer) {
 }
 
 // lastingForm has the variables and the directory of the check's order, but not the order's files.
-func (a releaseChecks) lastingForm(ctx context.Context, session string, c *release.Check) *orderrun.Check {
+func (a releaseChecks) lastingForm(ctx context.Context, session string, c *release.HealthScript) *orderrun.VerifyScript {
 	dir := a.Account.Expand(string(c.Dir))
 	if !filepath.IsAbs(dir) {
 		dir = filepath.Join(a.Account.Home, dir)
 	}
-	lasting := &orderrun.Check{Script: c.Script, Path: wire.Exact(a.releases.ScriptPath(session, c)), Argv: c.Argv, Dir: wire.Exact(dir)}
+	lasting := &orderrun.VerifyScript{Script: c.Script, Path: wire.Exact(a.releases.ScriptPath(session, c)), Argv: c.Argv, Dir: wire.Exact(dir)}
 	for _, variable := range a.checkEnviron(ctx) {
 		lasting.Env = append(lasting.Env, wire.Exact(variable))
 	}
@@ -97,7 +97,7 @@ func (a releaseChecks) lastingForm(ctx context.Context, session string, c *relea
 }
 
 // load returns the check of a version, or an order.NotStarted error if the check must not start.
-func (a releaseChecks) load(ctx context.Context, v release.Version) (*orderrun.Check, error) {
+func (a releaseChecks) load(ctx context.Context, v release.Version) (*orderrun.VerifyScript, error) {
 	c, _, err := a.releases.ReadCheck(v)
 	if err == nil && c.Author() != "" {
 		err = order.CheckAuthor(a.readableSigners, OrderAudience(a.Dirs.Data), c.Author(), &v.ReleaseMark, a.clocks())

@@ -13,11 +13,11 @@ import (
 // maxTarget limits a path or port in the activity record, in bytes.
 const maxTarget = 4 << 10
 
-// actorFor returns the person for a new token. A meeting and the gateway set their headers themselves, and override what the
+// actorFor returns the person for a new token. A relay and the gateway set their headers themselves, and override what the
 // client has stated. Only root can state that a name comes from sudo.
 func (s *Server) actorFor(r *http.Request, stated wire.Actor) wire.Actor {
-	if meeting := r.Header.Get(wire.HeaderMeeting); meeting != "" {
-		by, _ := s.Sessions.StartedBy(meeting)
+	if relay := r.Header.Get(wire.HeaderRelay); relay != "" {
+		by, _ := s.Sessions.StartedBy(relay)
 		return by
 	}
 	if user := r.Header.Get(wire.HeaderSudoUser); user != "" {

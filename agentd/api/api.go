@@ -228,7 +228,7 @@ func (s *Server) authenticate(next http.Handler) http.Handler {
 			writeError(w, refuse(http.StatusUnauthorized, wire.CodeUnauthorized, ""))
 			return
 		}
-		ctx := session.InMeeting(login.With(r.Context(), grant.Login), grant.Meeting)
+		ctx := session.InRelay(login.With(r.Context(), grant.Login), grant.Relay)
 		ctx = activitylog.WithActor(ctx, grant.By)
 		next.ServeHTTP(w, withScope(r.WithContext(ctx), grant.Scope))
 	})

@@ -45,9 +45,9 @@ func (s *Server) mint(w http.ResponseWriter, r *http.Request) error {
 	if s.awaitsGroups(r, req.Login != nil) {
 		return refuse(http.StatusServiceUnavailable, wire.CodeBusy, "the agent is restarting because the account's groups have changed")
 	}
-	grant := token.Grant{Scope: req.Workspace, Login: req.Login, Meeting: r.Header.Get(wire.HeaderMeeting), By: s.actorFor(r, req.By)}
-	if grant.Meeting != "" { // a meeting has no SSH login, so it gets the one that orders have
-		grant.Login, _ = login.Kept(s.Sessions.Dirs().Data) // the start of the meeting has logged the error
+	grant := token.Grant{Scope: req.Workspace, Login: req.Login, Relay: r.Header.Get(wire.HeaderRelay), By: s.actorFor(r, req.By)}
+	if grant.Relay != "" { // a relay has no SSH login, so it gets the one that orders have
+		grant.Login, _ = login.Kept(s.Sessions.Dirs().Data) // the start of the relay has logged the error
 	}
 	t, until := s.Tokens.Mint(time.Duration(req.LifetimeS*float64(time.Second)), grant)
 	answer(w, wire.TokenMinted{Token: t.Reveal(), ExpiresAt: wire.Time{Time: until}})
@@ -69,7 +69,7 @@ func (s *Server) stop(w http.ResponseWriter, r *http.Request) error {
 	default:
 		return refuse(http.StatusBadRequest, wire.CodeBadRequest, "the reason for a stop must be person, update, restart or uninstall")
 	}
-	if session.MeetingOf(r.Context()) != "" {
+	if session.RelayOf(r.Context()) != "" {
 		return refuse(http.StatusForbidden, wire.CodeForbidden, "cannot stop the agent over a relayed connection, because there would be no way to start it again")
 	}
 	if hasToken := r.Header.Get("Authorization") != ""; hasToken && req.Reason == wire.ReasonPerson { // agentd stop writes its own entry

@@ -38,13 +38,13 @@ func idCommand() *command.Command {
 				if err != nil {
 					return err
 				}
-				doc.OrderAddress = order.Address{Audience: doc.OrderAudience, Recipient: recipient}.String()
+				doc.OrderAudienceKey = order.AudienceKey{Audience: doc.OrderAudience, EncryptionKey: recipient}.String()
 			}
 			switch {
 			case c.WantsJSON():
 				return c.Print(doc)
 			case opts.audience:
-				c.Stdout.Println(doc.OrderAddress)
+				c.Stdout.Println(doc.OrderAudienceKey)
 				return nil
 			}
 			c.Stdout.Println(machine)
@@ -56,10 +56,10 @@ const schemaID = "fleet.agent-id/v1"
 
 // idDoc is the document fleet.agent-id/v1.
 type idDoc struct {
-	Schema        string `json:"schema"`
-	Machine       string `json:"machine"`
-	OrderAudience string `json:"order_audience"`
-	OrderAddress  string `json:"order_address,omitempty"` // only with --audience
+	Schema           string `json:"schema"`
+	Machine          string `json:"machine"`
+	OrderAudience    string `json:"order_audience"`
+	OrderAudienceKey string `json:"order_address,omitempty"` // only with --audience
 }
 
 type tokenOptions struct {

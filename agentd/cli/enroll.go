@@ -47,7 +47,7 @@ type enrollOptions struct {
 	admission          string
 	image              string
 	serviceManager     string
-	meetings           string
+	relays             string
 	replace            bool
 	noQR               bool
 	artifactSignersSet bool
@@ -81,7 +81,7 @@ older agent is installed, the command updates it, as agentd update does.`,
 			command.String(&opts.admission, "admission", "", "private `FILE` from fleet admit; the machine joins without a code"),
 			command.String(&opts.image, "image", "", "`DIR` of the first-boot service; the machine requests approval with its serial number"),
 			command.String(&opts.serviceManager, "service-manager", "auto", "`NAME` of the service manager plugin"),
-			command.String(&opts.meetings, "meetings", "", "turn relayed connections `on|off` (default: unchanged, initially on)"),
+			command.String(&opts.relays, "meetings", "", "turn relayed connections `on|off` (default: unchanged, initially on)"),
 			command.Bool(&opts.replace, "replace", "enroll this machine even if it is admitted at another plane"),
 			command.Bool(&opts.noQR, "no-qr", "do not show a QR code of the URL"),
 		),
@@ -125,8 +125,8 @@ type enrolling struct {
 	deleted  string // this machine's old ID; set only if the plane no longer knows that ID
 	doc      enrollDoc
 
-	admission   *join.Admission // nil without --admission
-	addressSent bool            // the admitting person needs no fleet host audience
+	admission       *join.Admission // nil without --admission
+	audienceKeySent bool            // the admitting person needs no fleet host audience
 }
 
 func runEnroll(ctx context.Context, c *command.Call, opts enrollOptions, version string) error {
@@ -136,7 +136,7 @@ func runEnroll(ctx context.Context, c *command.Call, opts enrollOptions, version
 	if err := e.readAdmission(); err != nil {
 		return err
 	}
-	if opts.meetings != "" && opts.meetings != "on" && opts.meetings != "off" {
+	if opts.relays != "" && opts.relays != "on" && opts.relays != "off" {
 		return fault.Usagef("--meetings must be on or off")
 	}
 	if e.opts.plane == "" {
@@ -209,7 +209,7 @@ func runEnroll(ctx context.Context, c *command.Call, opts enrollOptions, version
 	if err := e.checkService(ctx, bundle.ID); err != nil {
 		return err
 	}
-	if err := e.setMeetings(); err != nil {
+	if err := e.setRelays(); err != nil {
 		return err
 	}
 	if err := e.ensureAdmitted(ctx, roots, signers); err != nil {
@@ -228,10 +228,10 @@ func runEnroll(ctx context.Context, c *command.Call, opts enrollOptions, version
 	return e.printResult()
 }
 
-// setMeetings stores --meetings.
-func (e *enrolling) setMeetings() error {
-	file := filepath.Join(e.dirs.Data, agentpath.NoMeetingsFile)
-	switch e.opts.meetings {
+// setRelays stores --meetings.
+func (e *enrolling) setRelays() error {
+	file := filepath.Join(e.dirs.Data, agentpath.NoRelaysFile)
+	switch e.opts.relays {
 	case "off":
 		return durable.WriteFile(file, []byte("off\n"), 0o600)
 	case "on":
@@ -252,8 +252,8 @@ func (e *enrolling) printResult() error {
 	}
 	e.Stdout.Printf("%s  %s, running and checked in (%s)\n", e.doc.Machine, words, e.doc.Manager)
 	e.Notef("agentd is installed at %s", filepath.Join(e.dirs.Data, agentpath.CurrentLink, artifact.Agent))
-	if address, err := e.orderAddress(); err == nil && !e.addressSent {
-		e.Notef("before you send the first order to this machine, run this command on your workstation: fleet host audience %s %s", e.doc.Machine, address)
+	if audienceKey, err := e.orderAudienceKey(); err == nil && !e.audienceKeySent {
+		e.Notef("before you send the first order to this machine, run this command on your workstation: fleet host audience %s %s", e.doc.Machine, audienceKey)
 	}
 	return nil
 }
@@ -291,16 +291,16 @@ func (e *enrolling) bundle() (*enroll.Bundle, error) {
 type granted struct {
 	credential  *wire.Credential
 	name, owner string // the owner is not known with an admission file
-	signer      string // the public key of the person who admitted the machine and has its order address, or ""
+	signer      string // the public key of the person who admitted the machine and has its order audience and key, or ""
 }
 
-// orderAddress returns the machine's address for orders. It creates the key for orders if there is none.
-func (e *enrolling) orderAddress() (order.Address, error) {
+// orderAudienceKey returns the machine's audience and key. It creates the key for orders if there is none.
+func (e *enrolling) orderAudienceKey() (order.AudienceKey, error) {
 	recipient, err := agent.OrderRecipient(e.dirs.Data)
 	if err != nil {
-		return order.Address{}, fmt.Errorf("cannot read this machine's encryption key: %w", err)
+		return order.AudienceKey{}, fmt.Errorf("cannot read this machine's encryption key: %w", err)
 	}
-	return order.Address{Audience: agent.OrderAudience(e.dirs.Data), Recipient: recipient}, nil
+	return order.AudienceKey{Audience: agent.OrderAudience(e.dirs.Data), EncryptionKey: recipient}, nil
 }
 
 // ensureAdmitted keeps the installed credential, or gets a new one with a person's approval. It then writes the
@@ -345,7 +345,7 @@ func (e *enrolling) ensureAdmitted(ctx context.Context, roots string, signers []
 	e.doc.Machine = got.credential.Machine
 	e.doc.Name = got.name
 	e.doc.Owner = got.owner
-	e.addressSent = got.signer != "" || e.opts.image != ""
+	e.audienceKeySent = got.signer != "" || e.opts.image != ""
 	return e.proxy.apply(ctx, e.Notef)
 }
 

@@ -55,13 +55,13 @@ func (e *enrolling) refuseOtherAdmission(machine string) error {
 // useAdmission gets a credential with the admission file.
 func (e *enrolling) useAdmission(ctx context.Context, request enroll.Request) (granted, error) {
 	file := e.admission
-	address, err := e.orderAddress()
+	audienceKey, err := e.orderAudienceKey()
 	if err != nil {
 		return granted{}, err
 	}
-	request.Address = address
+	request.AudienceKey = audienceKey
 	if !file.OneTime.Empty() {
-		own, err := agent.AdoptOneTime(e.dirs.Data, file, address)
+		own, err := agent.AdoptOneTime(e.dirs.Data, file, audienceKey)
 		if err != nil {
 			return granted{}, fmt.Errorf("cannot store the machine's keys: %w", err)
 		}

@@ -37,7 +37,7 @@ func (e *enrolling) awaitApproval(ctx context.Context, roots string, request enr
 		return granted{credential: got.Document(e.planeURL, roots, gate), name: got.Name, owner: got.Owner}, err
 	}
 	host, _ := os.Hostname()
-	request.Address, _ = e.orderAddress() // a machine with a damaged journal of orders can still join with a short code
+	request.AudienceKey, _ = e.orderAudienceKey() // a machine with a damaged journal of orders can still join with a short code
 	request.Show = e.show
 	request.Report = wire.EnrollReport{Host: host, Account: e.account.Name, OS: runtime.GOOS, Arch: runtime.GOARCH, Version: e.version, Scope: e.scope}
 	got, err := enroll.Await(ctx, client, request)

@@ -42,11 +42,11 @@ func (e *enrolling) askAsCopy(ctx context.Context, p enroll.ImagePlane, roots st
 	if err != nil {
 		return enroll.Approved{}, err
 	}
-	address, err := e.orderAddress()
+	audienceKey, err := e.orderAudienceKey()
 	if err != nil {
 		return enroll.Approved{}, err
 	}
-	keys, err := agent.OwnKeys(e.dirs.Data, address)
+	keys, err := agent.OwnKeys(e.dirs.Data, audienceKey)
 	if err != nil {
 		return enroll.Approved{}, err
 	}

@@ -75,7 +75,7 @@ func (opts *signersSyncOptions) run(ctx context.Context, c *command.Call) error 
 	return cmp.Or(err, reportLostRemoval(ctx, d))
 }
 
-// countingOn leaves out the keys that are limited to other machines than the one with this address, which can be unknown.
+// countingOn leaves out the keys that are limited to other machines than the one with this audience and key, which can be unknown.
 func countingOn(address string, keys []wire.Signer) []wire.Signer {
 	return slices.DeleteFunc(keys, func(key wire.Signer) bool { return address != "" && !key.CountsOn(address) })
 }

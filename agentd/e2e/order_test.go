@@ -101,9 +101,9 @@ func newSigner(t *testing.T) ssh.Signer {
 	return key
 }
 
-func (m *machine) orderAddress() order.Address {
+func (m *machine) orderAudienceKey() order.AudienceKey {
 	m.t.Helper()
-	a, err := order.ParseAddress(strings.TrimSpace(m.must("", "id", "--audience")))
+	a, err := order.ParseAudienceKey(strings.TrimSpace(m.must("", "id", "--audience")))
 	if err != nil {
 		m.t.Fatal(err)
 	}
@@ -112,10 +112,10 @@ func (m *machine) orderAddress() order.Address {
 
 // signed returns a signed and encrypted order, as a plane hands it out. If `change` is not nil, it
 // changes the order before the order is signed.
-func (m *machine) signed(p *orderPlane, a order.Address, key ssh.Signer, id, script string, change func(*wire.Order)) wire.OrderOffer {
+func (m *machine) signed(p *orderPlane, a order.AudienceKey, key ssh.Signer, id, script string, change func(*wire.Order)) wire.OrderOffer {
 	m.t.Helper()
 	now := time.Now()
-	o := &wire.Order{Schema: wire.SchemaOrderText, ID: id, Machine: p.Machine, Audience: a.Audience, Recipient: a.Recipient,
+	o := &wire.Order{Schema: wire.SchemaOrderText, ID: id, Machine: p.Machine, Audience: a.Audience, Recipient: a.EncryptionKey,
 		Argv: []wire.Exact{"sh", "-c", wire.Exact(script)}, SignedAt: wire.HashedTime{Time: now}, ExpiresAt: wire.HashedTime{Time: now.Add(time.Hour)}}
 	if change != nil {
 		change(o)
@@ -131,10 +131,10 @@ func (m *machine) signed(p *orderPlane, a order.Address, key ssh.Signer, id, scr
 	return m.sealed(a, o, text, signature)
 }
 
-func (m *machine) sealed(a order.Address, o *wire.Order, text, signature []byte) wire.OrderOffer {
+func (m *machine) sealed(a order.AudienceKey, o *wire.Order, text, signature []byte) wire.OrderOffer {
 	m.t.Helper()
 	to := *o
-	to.Audience, to.Recipient = a.Audience, a.Recipient // otherwise, Submission refuses an order that names another address
+	to.Audience, to.Recipient = a.Audience, a.EncryptionKey // otherwise, Submission refuses an order that names another address
 	s, err := a.Submission(&to, text, signature)
 	if err != nil {
 		m.t.Fatal(err)
@@ -145,8 +145,8 @@ func (m *machine) sealed(a order.Address, o *wire.Order, text, signature []byte)
 func TestOrderRunsAsSession(t *testing.T) { // R36, R38
 	t.Parallel()
 	m, p, key := withOrders(t)
-	a := m.orderAddress()
-	if id, err := m.client().Identity(ctx(t)); err != nil || id.OrderAudience != a.Audience || id.OrderRecipient != a.Recipient {
+	a := m.orderAudienceKey()
+	if id, err := m.client().Identity(ctx(t)); err != nil || id.OrderAudience != a.Audience || id.OrderRecipient != a.EncryptionKey {
 		t.Errorf("the socket names another address: %+v, %v", id, err)
 	}
 	p.send(
@@ -192,7 +192,7 @@ func TestOrderRunsAsSession(t *testing.T) { // R36, R38
 func TestHostilePlaneStartsOnlyWhatWasSigned(t *testing.T) { // R37, R38
 	t.Parallel()
 	m, p, key := withOrders(t)
-	a := m.orderAddress()
+	a := m.orderAudienceKey()
 	ran := m.root + "/ran"
 	script := func(word string) string { return "echo " + word + " >>" + ran }
 	good := m.signed(p, a, key, "good", script("good"), nil)
@@ -253,7 +253,7 @@ func TestHostilePlaneStartsOnlyWhatWasSigned(t *testing.T) { // R37, R38
 func TestMachineThatWasToldRefusesCancelledOrder(t *testing.T) { // R48
 	t.Parallel()
 	m, p, key := withOrders(t)
-	cancelled := m.signed(p, m.orderAddress(), key, "late", "true", nil)
+	cancelled := m.signed(p, m.orderAudienceKey(), key, "late", "true", nil)
 	if err := m.client().CancelOrder(ctx(t), "late"); err != nil {
 		t.Fatal(err)
 	}
@@ -279,7 +279,7 @@ func (m *machine) awaitSessionOf(t *testing.T, order string) {
 func TestNothingRunsBesideOrderThatMustRunAlone(t *testing.T) { // R38
 	t.Parallel()
 	m, p, key := withOrders(t)
-	a := m.orderAddress()
+	a := m.orderAudienceKey()
 	s, err := m.client().Create(ctx(t), wire.SessionRequest{Argv: []string{"sleep", "1000"}})
 	if err != nil {
 		t.Fatal(err)

@@ -39,7 +39,7 @@ func newChange(t *testing.T) change {
 
 // send hands out the order "change". If adjust is not nil, it changes the order.
 func (c change) send(script, verify, undo string, adjust func(*wire.Order)) {
-	c.plane.send(c.signed(c.plane, c.orderAddress(), c.key, "change", "", func(o *wire.Order) {
+	c.plane.send(c.signed(c.plane, c.orderAudienceKey(), c.key, "change", "", func(o *wire.Order) {
 		o.Argv = []wire.Exact{"deploy.sh", "v2"}
 		o.Script = []byte(script)
 		o.Dir = c.work
@@ -265,7 +265,7 @@ func TestVersionWithoutPhasesIsRefusedUntilOrderEnds(t *testing.T) { // R47
 
 func (m *machine) signedStop(p *orderPlane, key ssh.Signer, id string, at time.Time) wire.SealedStop {
 	m.t.Helper()
-	a := m.orderAddress()
+	a := m.orderAudienceKey()
 	stop := &wire.OrderStop{Schema: wire.SchemaStopText, Order: id, Machine: p.Machine, Audience: a.Audience, SignedAt: wire.HashedTime{Time: at}}
 	text, err := stop.Text()
 	if err != nil {

@@ -24,7 +24,7 @@ import (
 // runs hands out an order with a shell command, and checks its last report. It returns the output of an order that is done.
 func (c change) runs(id, command string, adjust func(*wire.Order), want string) string {
 	c.t.Helper()
-	c.plane.send(c.signed(c.plane, c.orderAddress(), c.key, id, command, adjust))
+	c.plane.send(c.signed(c.plane, c.orderAudienceKey(), c.key, id, command, adjust))
 	c.ends(id, want)
 	if !strings.HasPrefix(want, "done") {
 		return ""
@@ -130,7 +130,7 @@ func TestVerificationStaysAsCheck(t *testing.T) { // R51
 func (c change) each(guarded bool, paths ...string) func(*wire.Order) {
 	c.t.Helper()
 	//lint:ignore SA1019 released programs accept only X25519 keys
-	recipient, err := age.ParseX25519Recipient(c.orderAddress().Recipient)
+	recipient, err := age.ParseX25519Recipient(c.orderAudienceKey().EncryptionKey)
 	if err != nil {
 		c.t.Fatal(err)
 	}

@@ -44,7 +44,7 @@ func TestCheckKeepsEntryAndJudgesUndo(t *testing.T) { // R47, R51
 	c.awaitFile("undone")
 	c.expect("done undone 3", "v1 kiosk 1")
 
-	c.plane.send(c.signed(c.plane, c.orderAddress(), c.key, "files", "true", c.verified(3, `test -e "$FLEET_FILES/kiosk"`)))
+	c.plane.send(c.signed(c.plane, c.orderAudienceKey(), c.key, "files", "true", c.verified(3, `test -e "$FLEET_FILES/kiosk"`)))
 	c.ends("files", "done 0")
 	c.has("[till=v3]")
 	c.awaitChecks(`"checks": []`)

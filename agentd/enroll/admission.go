@@ -24,9 +24,9 @@ const joinWithin = 5 * time.Minute
 // from the file. That credential is never installed, and the first check makes it outdated. Until that check, Join can
 // be repeated. Request.Report and Request.Show are not used.
 func Join(ctx context.Context, p *plane.Client, file *join.Admission, r Request) (*wire.Credential, error) {
-	sealed, err := file.SealAddress(r.Address)
+	sealed, err := file.SealAudienceKey(r.AudienceKey)
 	if !file.OneTime.Empty() {
-		sealed, err = file.OneTime.SealKeys(file.Machine, join.Keys{Address: r.Address, Signing: r.SigningKey})
+		sealed, err = file.OneTime.SealKeys(file.Machine, join.Keys{AudienceKey: r.AudienceKey, Signing: r.SigningKey})
 	}
 	if err != nil {
 		return nil, fmt.Errorf("cannot encrypt the machine's keys: %w", err)
@@ -34,7 +34,7 @@ func Join(ctx context.Context, p *plane.Client, file *join.Admission, r Request)
 	own := secret.New("fm_")
 	first := credential.Credential{Machine: file.Machine, Generation: 1, Secret: file.Credential}
 	request := wire.RotateRequest{Generation: 2, Digest: own.Digest().Hex(),
-		Join: &wire.Joining{InstallationDigest: r.Installation.Digest().Hex(), SealedAddress: sealed}}
+		Join: &wire.Joining{InstallationDigest: r.Installation.Digest().Hex(), SealedAudienceKey: sealed}}
 	ctx, cancel := context.WithTimeout(ctx, joinWithin)
 	defer cancel()
 	pauses := backoff.Pauses{First: time.Second, Limit: 15 * time.Second}

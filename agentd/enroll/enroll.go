@@ -40,7 +40,7 @@ import (
 type Request struct {
 	SigningKey   machinekey.Public // only for an admission with one-time keys
 	Installation secret.Text
-	Address      order.Address // if it is zero, Await shows only a short code
+	AudienceKey  order.AudienceKey // if it is zero, Await shows only a short code
 	Report       wire.EnrollReport
 	// Show shows the code and the URL to a person.
 	Show func(wire.EnrollAnswer, join.Code)
@@ -61,17 +61,17 @@ func Await(ctx context.Context, p planeclient.Approver, r Request) (Approved, er
 	cred := secret.New("fm_")
 	request := planeclient.ApprovalRequest{Installation: r.Installation.Digest(), Credential: cred.Digest(), Report: r.Report, Notice: r.Notice}
 	code := join.NewCode()
-	if r.Address != (order.Address{}) {
-		sealed, err := code.SealAddress(r.Address)
+	if r.AudienceKey != (order.AudienceKey{}) {
+		sealed, err := code.SealAudienceKey(r.AudienceKey)
 		if err != nil {
 			return Approved{}, fmt.Errorf("cannot encrypt the machine's key for transfer: %w", err)
 		}
-		request.SealedAddress = sealed
+		request.SealedAudienceKey = sealed
 	}
 	request.Show = func(a wire.EnrollAnswer) {
 		var shown join.Code
 		shown.Short, _ = wire.NormalCode(a.Code)
-		if a.KeepsAddress && request.SealedAddress != nil {
+		if a.KeepsAudienceKey && request.SealedAudienceKey != nil {
 			shown.Secret = code.Secret
 		}
 		r.Show(a, shown)

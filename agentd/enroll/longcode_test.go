@@ -18,7 +18,7 @@ type sealingPlane struct {
 }
 
 func (p *sealingPlane) Enroll(_ context.Context, r wire.EnrollRequest) (wire.EnrollAnswer, error) {
-	return wire.EnrollAnswer{Code: "ABCD-EFGH", ExpiresS: 600, KeepsAddress: !p.old && len(r.SealedAddress) > 0}, nil
+	return wire.EnrollAnswer{Code: "ABCD-EFGH", ExpiresS: 600, KeepsAudienceKey: !p.old && len(r.SealedAudienceKey) > 0}, nil
 }
 
 func (p *sealingPlane) PollEnroll(context.Context, secret.Text) (wire.EnrollPollAnswer, error) {
@@ -43,7 +43,7 @@ func TestOnlyReaderOfLongCodeBecomesSigner(t *testing.T) { // R7, R37
 				}
 				p.sealedSigner, _ = c.seals(code).SealSigner("key")
 			}
-			got, err := Await(t.Context(), p, Request{Installation: secret.New(""), Address: order.Address{Audience: "a", Recipient: "r"}, Show: show, Notice: t.Logf})
+			got, err := Await(t.Context(), p, Request{Installation: secret.New(""), AudienceKey: order.AudienceKey{Audience: "a", EncryptionKey: "r"}, Show: show, Notice: t.Logf})
 			if err != nil || got.Signer != c.want {
 				t.Errorf("%s: got the signer %q, %v; want %q", name, got.Signer, err, c.want)
 			}

@@ -32,7 +32,7 @@ type Outcome struct {
 
 // ExecuteFile is like Execute for a file in the directory of checks. It refuses a script with Windows line endings,
 // because a shell takes the carriage return for a part of the last word, and the check could then pass by mistake.
-func ExecuteFile(ctx context.Context, in shim.Check, path string, env []string) Outcome {
+func ExecuteFile(ctx context.Context, in shim.HealthCheckJob, path string, env []string) Outcome {
 	if hasWindowsLineEndings(path) {
 		return CannotStart(errors.New("its lines end with CRLF: save the script with Unix line endings"))
 	}
@@ -52,7 +52,7 @@ func hasWindowsLineEndings(path string) bool {
 
 // Execute runs the check at `path` in the directory `dir`, without input. It ends all processes of the check when the
 // check has exited, or when the context ends.
-func Execute(ctx context.Context, in shim.Check, path, dir string, env []string, args ...string) Outcome {
+func Execute(ctx context.Context, in shim.HealthCheckJob, path, dir string, env []string, args ...string) Outcome {
 	var output head
 	began := time.Now()
 	exit, err := in.Run(ctx, &exec.Cmd{Args: append([]string{path}, args...), Dir: dir, Env: env, Stdout: &output, Stderr: &output})

@@ -14,8 +14,8 @@ import (
 	"fleet.example/fleet/contrib/test/tier"
 )
 
-func inShim(t testing.TB) shim.Check {
-	return shim.Check{Program: programs.Dir(t, "agentd-shim") + "/agentd-shim"}
+func inShim(t testing.TB) shim.HealthCheckJob {
+	return shim.HealthCheckJob{Program: programs.Dir(t, "agentd-shim") + "/agentd-shim"}
 }
 
 func script(t *testing.T, text string) string {

@@ -11,12 +11,12 @@ import (
 
 // Gate checks that an encrypted order is meant for this machine and signed by one of its signers.
 type Gate struct {
-	Machine   func() string // the machine ID
-	Address   order.Address // this machine's address, which an order must match
+	Machine   func() string     // the machine ID
+	Own       order.AudienceKey // this machine's audience and key, which an order must match
 	Key       Opener
 	Signature Verifier
-	// OneTime returns the address and the key of the machine's admission, or a nil key. It can be nil.
-	OneTime func() (order.Address, Opener)
+	// OneTime returns the public and the private part of the admission's one-time key, or a nil key. It can be nil.
+	OneTime func() (order.AudienceKey, Opener)
 	// Lists applies the team's lists that have come with an order, before its signer is judged (R49). Its error has type
 	// *NotStarted. It may be nil.
 	Lists func(text []byte, byFullSigner func() bool) error
@@ -40,7 +40,7 @@ type Origin struct {
 // Admit decrypts and verifies an order, and applies the limits of its signer, except for the time limit. `id` is the
 // order's ID according to the plane. All errors have type *NotStarted.
 func (g *Gate) Admit(id string, sealed []byte) (*wire.Order, Origin, error) {
-	audience := g.Address.Audience // a one-time key has another one
+	audience := g.Own.Audience // a one-time key has another one
 	g = g.forKeyOf(sealed)
 	text, opened, by, err := g.signedText(sealed)
 	if err != nil {
@@ -50,14 +50,14 @@ func (g *Gate) Admit(id string, sealed []byte) (*wire.Order, Origin, error) {
 	switch {
 	case err != nil, o.ID != id:
 		return nil, Origin{}, refused(wire.OrderUnreadable)
-	case o.Machine != g.Machine() || o.Audience != g.Address.Audience:
+	case o.Machine != g.Machine() || o.Audience != g.Own.Audience:
 		return nil, Origin{}, refused(wire.OrderNotForMachine)
-	case o.Recipient != g.Address.Recipient:
+	case o.Recipient != g.Own.EncryptionKey:
 		return nil, Origin{}, refused(wire.OrderJournalLost)
 	case !by.CountsOn(audience):
 		return nil, Origin{}, refused(wire.OrderNotAllowed)
 	}
-	ticket, err := g.Address.Ticket(o, opened) // before confine changes the order
+	ticket, err := g.Own.Ticket(o, opened) // before confine changes the order
 	if err != nil {
 		return nil, Origin{}, refused(wire.OrderUnreadable)
 	}
@@ -81,7 +81,7 @@ func (g *Gate) AdmitStop(id string, sealed []byte) (*wire.OrderStop, wire.Signer
 	switch {
 	case err != nil, s.Order != id:
 		return nil, by, refused(wire.OrderUnreadable)
-	case s.Machine != g.Machine() || s.Audience != g.Address.Audience:
+	case s.Machine != g.Machine() || s.Audience != g.Own.Audience:
 		return nil, by, refused(wire.OrderNotForMachine)
 	}
 	return s, by, nil
@@ -105,7 +105,7 @@ func (g *Gate) forKeyOf(sealed []byte) *Gate {
 		return g
 	}
 	other := *g
-	other.Address, other.Key = g.OneTime()
+	other.Own, other.Key = g.OneTime()
 	if other.Key == nil {
 		return g
 	}

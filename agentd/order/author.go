@@ -26,5 +26,5 @@ func (r *Runner) checkAuthor(o *wire.Order) error {
 	if o.Author() == "" {
 		return nil
 	}
-	return CheckAuthor(r.Signers, r.Gate.Address.Audience, o.Author(), o.Release, r.clocks())
+	return CheckAuthor(r.Signers, r.Gate.Own.Audience, o.Author(), o.Release, r.clocks())
 }

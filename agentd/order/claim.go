@@ -15,7 +15,7 @@ import (
 type busy struct {
 	orders     int
 	repairs    int             // how many of them have wire.Order.Repair
-	meetings   int             // these do not count as orders
+	relays     int             // these do not count as orders
 	have       []string        // the IDs of these orders, for wire.OrderClaim.Have
 	workspaces map[string]bool // digests of the workspaces in use; a workspace runs one order at a time
 	alone      bool            // one of these orders allows no other work to run alongside it
@@ -28,12 +28,12 @@ type busy struct {
 func (r *Runner) busy() busy {
 	b := busy{workspaces: map[string]bool{}}
 	machine := r.Gate.Machine()
-	add := func(n Name, workspaceDigest string, alone, repair, meeting bool) {
+	add := func(n Name, workspaceDigest string, alone, repair, relay bool) {
 		if n.Machine == machine {
 			b.have = append(b.have, n.ID)
 		}
-		if meeting {
-			b.meetings++
+		if relay {
+			b.relays++
 			return
 		}
 		b.orders++
@@ -51,11 +51,11 @@ func (r *Runner) busy() busy {
 	b.unreported = len(r.answers) > 0
 	for n, e := range r.Journal.Orders() {
 		if _, starts := r.starting[n]; !starts && e.State == wire.OrderRunning {
-			add(n, e.WorkspaceDigest, e.Alone, e.Repair, e.Meeting)
+			add(n, e.WorkspaceDigest, e.Alone, e.Repair, e.Relay)
 		}
 	}
 	for n, s := range r.starting {
-		add(n, s.workspaceDigest, s.alone, s.repair, s.meeting)
+		add(n, s.workspaceDigest, s.alone, s.repair, s.relay)
 	}
 	return b
 }
@@ -168,7 +168,7 @@ func (r *Runner) accept(ctx context.Context, offer *wire.OrderOffer) bool {
 		return r.refuse(offer.ID, offer.Claim, err)
 	}
 	n := Name{o.Machine, o.ID}
-	s := start{workspaceDigest: r.Gate.Address.WorkspaceDigest(o), alone: excludesOthers(o), repair: o.Repair, meeting: o.Meeting != nil,
+	s := start{workspaceDigest: r.Gate.Own.WorkspaceDigest(o), alone: excludesOthers(o), repair: o.Repair, relay: o.Relay != nil,
 		claim: offer.Claim, fetched: r.clocksFor(o, by.Signer), by: by}
 	b := r.busy()
 	err = r.Journal.Check(o, s.fetched)
@@ -180,7 +180,7 @@ func (r *Runner) accept(ctx context.Context, offer *wire.OrderOffer) bool {
 		return true
 	}
 	// A blocker comes first, because the other verdicts need the plane's time.
-	err = cmp.Or(r.blocked(o), r.checkMeeting(o, by.Signer), checkUntil(by.Signer, s.fetched), r.checkAuthor(o), err,
+	err = cmp.Or(r.blocked(o), r.checkRelay(o, by.Signer), checkUntil(by.Signer, s.fetched), r.checkAuthor(o), err,
 		r.checkWindow(o), r.canContinue(o), b.roomFor(o, s.workspaceDigest))
 	if err != nil {
 		r.warn("did not start order "+o.ID, err)
@@ -202,7 +202,7 @@ func excludesOthers(o *wire.Order) bool { return o.Alone || o.Phases != nil }
 func (r *Runner) blocked(o *wire.Order) error {
 	code := r.Holds()
 	switch {
-	case code == "", o.Meeting != nil:
+	case code == "", o.Relay != nil:
 		return nil
 	case o.Repair && wire.YieldsToRepair(code):
 		return nil
@@ -216,7 +216,7 @@ func (r *Runner) blocked(o *wire.Order) error {
 func (b busy) roomFor(o *wire.Order, workspaceDigest string) error {
 	ordinary := b.orders - b.repairs
 	switch {
-	case o.Meeting != nil && b.meetings >= maxMeetings, o.Meeting == nil && o.Repair && b.repairs >= maxRepairs:
+	case o.Relay != nil && b.relays >= maxRelays, o.Relay == nil && o.Repair && b.repairs >= maxRepairs:
 		return waits(wire.CodeBusy)
 	case o.Repair:
 		return nil

@@ -14,7 +14,7 @@ const clockMatters = time.Minute
 type Clocks struct{ Machine, Plane time.Time }
 
 // GoesByPlane reports whether only the plane's clock judges the order. That is so for a full signer's repairs, which include
-// meetings and removals of keys, because a repair is the way to set the machine's clock (R43).
+// relays and removals of keys, because a repair is the way to set the machine's clock (R43).
 func GoesByPlane(o *wire.Order, by wire.Signer) bool { return o.Repair && by.Kind() == wire.SignerFull }
 
 func (r *Runner) clocks() Clocks {

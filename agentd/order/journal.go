@@ -85,7 +85,7 @@ type Entry struct {
 	Code      string       `json:"code,omitempty"`  // why the order was cut off or refused
 	Phase     string       `json:"phase,omitempty"` // the phase in which it has failed
 	Repair    bool         `json:"repair,omitempty"`
-	Meeting   bool         `json:"meeting,omitempty"`
+	Relay     bool         `json:"meeting,omitempty"`
 	Signer    string       `json:"signer,omitempty"` // the fingerprint of the key, if it may end only its own orders
 	Ticket    order.Ticket `json:"ticket,omitzero"`
 	SignedAt  wire.Time    `json:"signed_at"`
@@ -302,7 +302,7 @@ func (j *Journal) check(o *wire.Order, now Clocks) error {
 // Start records that the order is about to start as a session. It fails if Check rejects the order or the
 // journal cannot be written. After an error, the caller must not create the session. On a full disk, a repair uses the
 // reserve. If that is used up, or the disk is read-only, a repair is recorded only in memory until Save succeeds, and onDisk
-// is false. A meeting leaves the reserve alone, because only its signer could use it a second time.
+// is false. A relay leaves the reserve alone, because only its signer could use it a second time.
 func (j *Journal) Start(o *wire.Order, by Origin, workspaceDigest, session string, now Clocks) (onDisk bool, err error) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -311,9 +311,9 @@ func (j *Journal) Start(o *wire.Order, by Origin, workspaceDigest, session strin
 	}
 	n := Name{o.Machine, o.ID}
 	j.orders[n] = Entry{Session: session, State: wire.OrderRunning, WorkspaceDigest: workspaceDigest, Alone: excludesOthers(o), Repair: o.Repair, Replaces: o.Replaces,
-		Meeting: o.Meeting != nil, Signer: ownerOf(by.Signer), Ticket: by.Ticket, SignedAt: wire.Time(o.SignedAt), ExpiresAt: wire.Time(o.ExpiresAt)}
+		Relay: o.Relay != nil, Signer: ownerOf(by.Signer), Ticket: by.Ticket, SignedAt: wire.Time(o.SignedAt), ExpiresAt: wire.Time(o.ExpiresAt)}
 	write := j.file.Replace
-	if o.Repair && o.Meeting == nil {
+	if o.Repair && o.Relay == nil {
 		write = j.file.Rescue
 	}
 	err = j.saveWith(write)

@@ -17,7 +17,7 @@ func openJournal(t testing.TB, w *world) *Journal {
 	if err != nil {
 		t.Fatal(err)
 	}
-	w.r = &Runner{Journal: j, Gate: &Gate{Address: order.Address{Recipient: j.Recipient()}}}
+	w.r = &Runner{Journal: j, Gate: &Gate{Own: order.AudienceKey{EncryptionKey: j.Recipient()}}}
 	return j
 }
 

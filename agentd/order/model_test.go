@@ -146,7 +146,7 @@ func (w *world) Start(_ context.Context, o *wire.Order, id string, begin func() 
 		w.fail("order %s started twice", o.ID)
 	}
 	text, err := o.Text()
-	if err != nil || !w.signed[string(text)] || o.Machine != thisMachine || o.Recipient != w.r.Gate.Address.Recipient {
+	if err != nil || !w.signed[string(text)] || o.Machine != thisMachine || o.Recipient != w.r.Gate.Own.EncryptionKey {
 		w.fail("an order started that nobody signed for this machine: %+v", o)
 	}
 	oneIsRight := w.ahead == 0 || w.planeAhead == 0
@@ -202,7 +202,7 @@ func (w *world) signInBatch(text []byte) (sealed []byte) {
 	}
 	w.signed[string(text)] = true
 	w.signed[string(b.Message())] = true
-	sealed, _ = json.Marshal(sealedOrder{w.r.Gate.Address.Recipient, b.Member(1), b.Message()})
+	sealed, _ = json.Marshal(sealedOrder{w.r.Gate.Own.EncryptionKey, b.Member(1), b.Message()})
 	return sealed
 }
 
@@ -212,7 +212,7 @@ func (w *world) Idle() bool { return true }
 // only if sealedOrder.For is the machine's current public key.
 func (w *world) Open(sealed []byte) (text, signature []byte, err error) {
 	var s sealedOrder
-	if json.Unmarshal(sealed, &s) != nil || s.For != w.r.Gate.Address.Recipient {
+	if json.Unmarshal(sealed, &s) != nil || s.For != w.r.Gate.Own.EncryptionKey {
 		return nil, nil, order.ErrUnreadable
 	}
 	return s.Text, s.Signature, nil
@@ -238,7 +238,7 @@ func (w *world) sign(o *wire.Order) (sealed []byte) {
 }
 
 func (w *world) newOrder(id string, life time.Duration) *wire.Order {
-	return &wire.Order{Schema: wire.SchemaOrderText, ID: id, Machine: thisMachine, Audience: audience, Recipient: w.r.Gate.Address.Recipient,
+	return &wire.Order{Schema: wire.SchemaOrderText, ID: id, Machine: thisMachine, Audience: audience, Recipient: w.r.Gate.Own.EncryptionKey,
 		Argv: []wire.Exact{"true"}, SignedAt: wire.HashedTime{Time: w.now}, ExpiresAt: wire.HashedTime{Time: w.now.Add(life)}}
 }
 
@@ -252,11 +252,11 @@ func (w *world) boot() {
 			w.Fatal(err)
 		}
 	}
-	address := order.Address{Audience: audience, Recipient: j.Recipient()}
+	audienceKey := order.AudienceKey{Audience: audience, EncryptionKey: j.Recipient()}
 	w.r = &Runner{Journal: j, Sessions: w, Log: hclog.NewNullLogger(), began: time.Now().Add(-time.Hour), spawn: func(f func()) { f() },
 		Now: func() time.Time { return w.now.Add(w.ahead) }, Dial: func() (Plane, error) { return w.plane, nil },
 		PlaneNow: func() time.Time { return w.now.Add(w.planeAhead) }, Holds: func() string { return "" },
-		Gate: &Gate{Machine: func() string { return thisMachine }, Address: address, Key: w, Signature: func(namespace string, text, signature []byte) (wire.Signer, error) {
+		Gate: &Gate{Machine: func() string { return thisMachine }, Own: audienceKey, Key: w, Signature: func(namespace string, text, signature []byte) (wire.Signer, error) {
 			isRoot := strings.HasPrefix(string(text), "fleet-batch-root/")
 			if isRoot != (namespace == wire.NamespaceBatch) || !w.signed[string(text)] || string(text) != string(signature) {
 				return wire.Signer{}, refused(wire.OrderSignatureInvalid)

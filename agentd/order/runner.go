@@ -99,9 +99,9 @@ type Runner struct {
 	Holds func() string
 	Now   func() time.Time // the wall clock
 	Log   hclog.Logger
-	// PlaneNow returns the time by the plane's clock. MeetingsOff reports whether the machine refuses meetings. Both can be nil.
-	PlaneNow    func() time.Time
-	MeetingsOff func() bool
+	// PlaneNow returns the time by the plane's clock. RelaysOff reports whether the machine refuses relays. Both can be nil.
+	PlaneNow  func() time.Time
+	RelaysOff func() bool
 	// Zone returns the machine's time zone. If it is nil, that is UTC.
 	Zone func() *time.Location
 	// SigningKey returns the key that signs results. It can be nil, or return nil.
@@ -150,7 +150,7 @@ type start struct {
 	workspaceDigest string
 	alone           bool
 	repair          bool
-	meeting         bool
+	relay           bool
 	cancel          context.CancelCauseFunc // ends the preparation
 	claim           int64                   // see wire.OrderOffer
 	// fetched is when the order was fetched. The order's expiry is compared with this time and not with the start of

@@ -118,7 +118,7 @@ func (p *honestPlane) submit(id string) {
 		o.Alone = true
 	case 1, 2:
 		o.Workspace = "site"
-		workspaceDigest = p.r.Gate.Address.WorkspaceDigest(o)
+		workspaceDigest = p.r.Gate.Own.WorkspaceDigest(o)
 	}
 	sealed := p.sign(o)
 	if p.find(id) != nil {
@@ -226,7 +226,7 @@ func (p *hostilePlane) ClaimOrder(context.Context, wire.OrderClaim) (*wire.Order
 	case 1: // encrypt the order again, with the machine's current key
 		var s sealedOrder
 		json.Unmarshal(offer.Sealed, &s)
-		s.For = p.r.Gate.Address.Recipient
+		s.For = p.r.Gate.Own.EncryptionKey
 		offer.Sealed, _ = json.Marshal(s)
 	}
 	offer.More, offer.Batches = true, true

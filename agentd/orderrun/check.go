@@ -21,14 +21,14 @@ const undoneVariable = "FLEET_UNDONE=1"
 
 // Checks has the checks that concern the order of a release. Each can be nil.
 type Checks struct {
-	Own      *Check `json:"own"`
-	Previous *Check `json:"previous"` // of the version that the machine has; it judges the undo
+	Own      *VerifyScript `json:"own"`
+	Previous *VerifyScript `json:"previous"` // of the version that the machine has; it judges the undo
 	// EachDir is where Own expects the machine's entry.
 	EachDir wire.Exact `json:"each_dir"`
 }
 
-// Check is the script that verifies a version, in the form in which it runs every minute.
-type Check struct {
+// VerifyScript is the script that verifies a version, in the form in which it runs every minute.
+type VerifyScript struct {
 	Script []byte       `json:"script"`
 	Path   wire.Exact   `json:"path"` // of a file with the script
 	Argv   []wire.Exact `json:"argv"`
@@ -37,10 +37,10 @@ type Check struct {
 }
 
 // Format implements fmt.Formatter, because a check contains secrets.
-func (Check) Format(f fmt.State, _ rune) { fmt.Fprint(f, "[check]") }
+func (VerifyScript) Format(f fmt.State, _ rune) { fmt.Fprint(f, "[check]") }
 
 // Command returns the Args, Dir and Env of the check. The first argument is the path of the program.
-func (c *Check) Command() (*exec.Cmd, error) {
+func (c *VerifyScript) Command() (*exec.Cmd, error) {
 	program, argv, err := shim.ScriptCommand(c.Script, string(c.Path), plainStrings(c.Argv), string(c.Dir))
 	if err != nil {
 		return nil, err

@@ -9,18 +9,18 @@ import (
 
 func TestUndoOfRelease(t *testing.T) { // R47
 	onKiosk(t, "is judged by the previous check", func(t *testing.T, k *kiosk) {
-		k.checks = &Checks{Own: &Check{}, Previous: &Check{}}
+		k.checks = &Checks{Own: &VerifyScript{}, Previous: &VerifyScript{}}
 		k.verify = exits(1)
 		k.expect(t, "1 undone verify", "script verify undo undo_verify")
 	})
 	onKiosk(t, "fails with the previous check", func(t *testing.T, k *kiosk) {
-		k.checks = &Checks{Own: &Check{}, Previous: &Check{}}
+		k.checks = &Checks{Own: &VerifyScript{}, Previous: &VerifyScript{}}
 		k.script = exits(2)
 		k.previousCheck = exits(1)
 		k.expect(t, "2 undo_failed script", "script undo undo_verify")
 	})
 	onKiosk(t, "needs only the plane without a previous check", func(t *testing.T, k *kiosk) {
-		k.checks = &Checks{Own: &Check{}}
+		k.checks = &Checks{Own: &VerifyScript{}}
 		k.verify = exits(1)
 		k.expect(t, "1 undone verify", "script verify undo")
 	})
@@ -29,7 +29,7 @@ func TestUndoOfRelease(t *testing.T) { // R47
 func TestCheckIsTriedInItsLastingForm(t *testing.T) { // R51
 	for failures, warning := range []string{"", "", wire.WarningCheckNotKept} {
 		onKiosk(t, "alone", func(t *testing.T, k *kiosk) {
-			k.checks = &Checks{Own: &Check{}}
+			k.checks = &Checks{Own: &VerifyScript{}}
 			k.check = failsIf(func() bool { return k.count(stepCheck) <= failures })
 			if r := k.finish(); r.Exit != 0 || r.Warning != warning {
 				t.Errorf("after %d failures, the result is %+v", failures, r)
@@ -37,7 +37,7 @@ func TestCheckIsTriedInItsLastingForm(t *testing.T) { // R51
 		})
 	}
 	onKiosk(t, "with a service that has just crashed", func(t *testing.T, k *kiosk) {
-		k.checks = &Checks{Own: &Check{}}
+		k.checks = &Checks{Own: &VerifyScript{}}
 		k.check = exits(1)
 		k.verify = failsIf(func() bool { return k.count(stepCheck) > 0 })
 		k.expect(t, "1 undone soak", "script verify check verify undo")

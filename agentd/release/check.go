@@ -19,9 +19,9 @@ const (
 	eachDir      = "each"
 )
 
-// Check is the script that verifies a version, with what its order gave it. The variables can be secrets, so it is kept
+// HealthScript is the script that verifies a version, with what its order gave it. The variables can be secrets, so it is kept
 // in a private file without a spare copy, and only while the version is current.
-type Check struct {
+type HealthScript struct {
 	Script []byte                `json:"-"`
 	Argv   []wire.Exact          `json:"argv"` // the name of the script's file, and its arguments
 	Env    map[string]wire.Exact `json:"env"`
@@ -29,13 +29,13 @@ type Check struct {
 }
 
 // Format implements fmt.Formatter, because a check contains secrets.
-func (Check) Format(f fmt.State, _ rune) { fmt.Fprint(f, "[check]") }
+func (HealthScript) Format(f fmt.State, _ rune) { fmt.Fprint(f, "[check]") }
 
 // Author returns the fingerprint of the key that wrote the check. It is "" if an older agent has stored the check.
-func (c *Check) Author() string { return string(c.Env[wire.AuthorVariable]) }
+func (c *HealthScript) Author() string { return string(c.Env[wire.AuthorVariable]) }
 
 // ScriptPath returns the file of the script that a session's check has, or will have.
-func (k *Keeper) ScriptPath(session string, c *Check) string {
+func (k *Keeper) ScriptPath(session string, c *HealthScript) string {
 	return filepath.Join(k.Dir, session, scriptDir, string(c.Argv[0]))
 }
 
@@ -65,7 +65,7 @@ func (k *Keeper) SetAuthor(name, fingerprint string) error {
 	return k.save()
 }
 
-func (k *Keeper) storeCheck(session string, c *Check) error {
+func (k *Keeper) storeCheck(session string, c *HealthScript) error {
 	dir := filepath.Join(k.Dir, session)
 	if err := os.MkdirAll(filepath.Join(dir, scriptDir), 0o700); err != nil {
 		return err
@@ -78,7 +78,7 @@ func (k *Keeper) storeCheck(session string, c *Check) error {
 }
 
 // ReadCheck returns the check of a version, and the path of its script.
-func (k *Keeper) ReadCheck(v Version) (c Check, path string, err error) {
+func (k *Keeper) ReadCheck(v Version) (c HealthScript, path string, err error) {
 	dir := filepath.Join(k.Dir, v.Session)
 	settings, err := durable.ReadPrivate(filepath.Join(dir, settingsFile), 2*wire.MaxOrderText)
 	if err != nil {

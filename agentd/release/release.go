@@ -211,7 +211,7 @@ func (k *Keeper) count() int {
 }
 
 // Record writes a reserved attempt to the disk, with the check that the version will have. check can be nil.
-func (k *Keeper) Record(name string, check *Check) error {
+func (k *Keeper) Record(name string, check *HealthScript) error {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	attempt := k.doc.Attempts[name]

@@ -23,7 +23,7 @@ func install(k *Keeper, name, version string, number int64) error {
 	if err := k.Reserve(&wire.Order{Release: &wire.ReleaseMark{Name: name, Version: version, Number: number}}, wire.NewSessionID(), time.Now()); err != nil {
 		return err
 	}
-	err := k.Record(name, &Check{Script: []byte("true"), Argv: []wire.Exact{"healthy.sh"}})
+	err := k.Record(name, &HealthScript{Script: []byte("true"), Argv: []wire.Exact{"healthy.sh"}})
 	k.Started(name)
 	return errors.Join(err, k.Settle(succeeded))
 }

@@ -21,8 +21,8 @@ const endRecordedFile = "end-recorded"
 func (m *Manager) recordStart(ctx context.Context, r record) {
 	a := wire.Activity{ID: r.ID, Kind: wire.ActivitySession, Order: r.Order, Argv: r.Argv, ArgvCut: r.ArgvCut}
 	switch {
-	case r.holdsMeeting():
-		a.Kind = wire.ActivityMeeting
+	case r.holdsRelay():
+		a.Kind = wire.ActivityRelay
 		a.Argv = nil
 	case r.Order != "":
 		a.Kind = wire.ActivityOrder

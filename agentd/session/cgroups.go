@@ -29,8 +29,8 @@ func (m *Manager) cgroupOf(id string) string {
 }
 
 // NewCheck returns the means to run one health check, in a cgroup of its own if sessions get one.
-func (m *Manager) NewCheck() shim.Check {
-	return shim.Check{Program: m.Shim, Cgroup: m.cgroupOf("check-" + wire.NewSessionID())}
+func (m *Manager) NewCheck() shim.HealthCheckJob {
+	return shim.HealthCheckJob{Program: m.Shim, Cgroup: m.cgroupOf("check-" + wire.NewSessionID())}
 }
 
 // cgroupParent returns the directory that holds the sessions' cgroups, or "" if sessions get none.

@@ -44,7 +44,7 @@ func (m *Manager) create(ctx context.Context, req wire.SessionRequest, o Order) 
 	if err != nil {
 		return "", err
 	}
-	meeting, err := m.meetingFor(ctx, o)
+	relay, err := m.relayFor(ctx, o)
 	if err != nil {
 		return "", err
 	}
@@ -61,7 +61,7 @@ func (m *Manager) create(ctx context.Context, req wire.SessionRequest, o Order) 
 	defer func() {
 		m.mu.Lock()
 		delete(m.starting, id)
-		if o.Meeting != nil {
+		if o.Relay != nil {
 			delete(m.maybeAlive, id)
 		}
 		m.mu.Unlock()
@@ -81,7 +81,7 @@ func (m *Manager) create(ctx context.Context, req wire.SessionRequest, o Order) 
 	}
 	token := secret.New("fx_")
 	rec := record{ID: id, Argv0: argv0, Workspace: req.Workspace, StartedAt: wire.Time{Time: time.Now()}, PTY: req.PTY != nil,
-		Token: token.Reveal(), AcceptsHandover: true, Order: o.ID, Alone: o.Alone && !o.Repair, Meeting: meeting, By: activitylog.ActorOf(ctx)}
+		Token: token.Reveal(), AcceptsHandover: true, Order: o.ID, Alone: o.Alone && !o.Repair, Relay: relay, By: activitylog.ActorOf(ctx)}
 	rec.MarksRead = true
 	rec.Name = req.Name
 	rec.HangUp = req.HangUp
@@ -105,8 +105,8 @@ func (m *Manager) create(ctx context.Context, req wire.SessionRequest, o Order) 
 	if err != nil {
 		return "", err
 	}
-	if meeting != nil && m.Finished(meeting.Session) && m.Ended != nil {
-		m.Ended() // the meeting has ended during the start, so EndUntrusted may have missed this session
+	if relay != nil && m.Finished(relay.Session) && m.Ended != nil {
+		m.Ended() // the relay has ended during the start, so EndUntrusted may have missed this session
 	}
 	m.Prepare()
 	m.Log.Info("session started", "session", id)

@@ -118,7 +118,7 @@ type record struct {
 	AcceptsHandover bool       `json:"takes,omitempty"` // the session host supports frame.Take; older session hosts do not
 	Order           string     `json:"order,omitempty"` // the ID of the order that started the session
 	Alone           bool       `json:"alone,omitempty"` // see Order.Alone
-	Meeting         *Meeting   `json:"meeting,omitempty"`
+	Relay           *Relay     `json:"meeting,omitempty"`
 	By              wire.Actor `json:"by,omitzero"`
 	Name            string     `json:"name,omitempty"`
 	HangUp          bool       `json:"hang_up,omitempty"`
@@ -177,8 +177,8 @@ func (m *Manager) describe(ctx context.Context, r *record) *wire.Session {
 		By: r.By, Order: r.Order, Argv0: r.Argv0, Argv: r.Argv, ArgvCut: r.ArgvCut, StartedAt: r.StartedAt, PTY: r.PTY, State: wire.SessionRunning}
 	s.Name = r.Name
 	s.HangUp = r.HangUp
-	if r.Meeting != nil {
-		s.Person = r.Meeting.Person
+	if r.Relay != nil {
+		s.Person = r.Relay.Person
 	}
 	if e, err := shim.ReadExit(dir); err == nil {
 		s.State, s.Exit, s.LostBytes = wire.SessionExited, &e.SessionExit, e.Lost
@@ -207,7 +207,7 @@ func (m *Manager) describe(ctx context.Context, r *record) *wire.Session {
 	return s
 }
 
-// Running returns the number of sessions whose session host is or may be alive. It leaves out meetings.
+// Running returns the number of sessions whose session host is or may be alive. It leaves out relays.
 func (m *Manager) Running() int { return m.countRunning(nil) }
 
 // countRunning is like the Running method, but skips the IDs in `starting`. Once a session host has exited, its

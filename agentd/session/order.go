@@ -31,8 +31,8 @@ type Order struct {
 	Carry []byte
 	// Phased means that the session must survive a boot, so it needs room in the data directory.
 	Phased bool
-	// Meeting is set if the session holds a meeting.
-	Meeting *Meeting
+	// Relay is set if the session holds a relay.
+	Relay *Relay
 	// Begin is called just before the session is created. If it returns an error, the session is not
 	// created.
 	Begin func() error
@@ -105,7 +105,7 @@ func (m *Manager) enterAlone(id string, o Order) error {
 }
 
 // adoptEarlier looks at a session that existed before this process started, and may still be running. It sets m.alone
-// if the session must run alone, and does not count a meeting. The caller holds the mutex.
+// if the session must run alone, and does not count a relay. The caller holds the mutex.
 func (m *Manager) adoptEarlier(id string) {
 	if stateOf(m.dirOf(id)) == shim.Gone {
 		return
@@ -114,7 +114,7 @@ func (m *Manager) adoptEarlier(id string) {
 	case err != nil:
 	case r.Alone:
 		m.alone = &alone{id, r.Order}
-	case r.holdsMeeting():
+	case r.holdsRelay():
 		delete(m.maybeAlive, id)
 	}
 }

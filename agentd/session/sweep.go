@@ -86,7 +86,7 @@ const (
 	partlyRead
 	unreadOrder
 	read
-	transfer // of fleet rsh, or a meeting
+	transfer // of fleet rsh, or a relay
 )
 
 type endedSession struct {
@@ -125,7 +125,7 @@ func (m *Manager) examine(id string, now time.Time) endedSession {
 	switch {
 	case !e.inReserve && shim.Marked(dir, shim.UploadFile):
 		e.rank = awaitsUpload
-	case damaged != nil, r.HangUp, r.holdsMeeting():
+	case damaged != nil, r.HangUp, r.holdsRelay():
 		e.rank = transfer
 	case shim.Marked(dir, shim.ReadFile):
 		e.rank = read

@@ -26,16 +26,16 @@ const (
 	CheckGrace = 2 * time.Second
 )
 
-// Check is one run of a health check. It is a job with a process of agentd-shim at its root, and ends only when none of
+// HealthCheckJob is one run of a health check. It is a job with a process of agentd-shim at its root, and ends only when none of
 // its processes is left. Unlike a session, it writes nothing to the disk.
-type Check struct {
+type HealthCheckJob struct {
 	Program string // the path of agentd-shim
 	Cgroup  string // the directory of a new cgroup for the job, or ""
 }
 
 // Run runs the command that cmd describes with its Args, Dir, Env and standard files. The end of the context, or of this
 // process, terminates the job. The error says why the command has not started, or why its end is unknown.
-func (c Check) Run(ctx context.Context, cmd *exec.Cmd) (exit wire.SessionExit, err error) {
+func (c HealthCheckJob) Run(ctx context.Context, cmd *exec.Cmd) (exit wire.SessionExit, err error) {
 	theirStop, stop, err := os.Pipe()
 	if err != nil {
 		return exit, err

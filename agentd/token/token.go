@@ -37,10 +37,10 @@ type entry struct {
 
 // Grant holds the scope and the login environment of a token.
 type Grant struct {
-	Scope   string         // the workspace to which the token is limited, or "" for no limit
-	Login   *wire.SSHLogin // may be nil; read-only
-	Meeting string         // the session of the meeting over which the token was created, or ""
-	By      wire.Actor
+	Scope string         // the workspace to which the token is limited, or "" for no limit
+	Login *wire.SSHLogin // may be nil; read-only
+	Relay string         // the session of the relay over which the token was created, or ""
+	By    wire.Actor
 }
 
 // Mint creates a token with the given lifetime. If `life` is 0, it uses defaultLifetime.

@@ -9,8 +9,8 @@ import (
 	"path/filepath"
 
 	"fleet.example/fleet/agentd/logfile"
-	"fleet.example/fleet/agentd/meeting"
 	"fleet.example/fleet/agentd/proberunner"
+	"fleet.example/fleet/agentd/relay"
 	"fleet.example/fleet/core/depot/patch"
 	"fleet.example/fleet/core/install/maintain"
 	"fleet.example/fleet/core/install/osservice"
@@ -54,14 +54,14 @@ func dispatch(args []string, version string, stdout, stderr io.Writer) int {
 	if name == firstparty.Program && len(args) > 1 && args[1] == maintain.Verb {
 		return maintain.Main(args[2:], version, stdout, stderr)
 	}
-	if name == firstparty.Program && len(args) == 2 && args[1] == wire.MeetingVerb {
-		return meeting.Main(os.Stdin, stderr, os.Getenv("FLEET_SESSION"))
+	if name == firstparty.Program && len(args) == 2 && args[1] == wire.RelayVerb {
+		return relay.Main(os.Stdin, stderr, os.Getenv("FLEET_SESSION"))
 	}
 	if name == firstparty.Program && len(args) == 3 && args[1] == wire.PatchVerb {
 		return patch.Main(args[2], os.Stdin, stdout, stderr)
 	}
 	if name == firstparty.Program && len(args) == 4 && args[1] == wire.GatewayVerb {
-		return meeting.GatewayMain(os.Stdin, stdout, stderr, args[2], args[3])
+		return relay.GatewayMain(os.Stdin, stdout, stderr, args[2], args[3])
 	}
 	plugins := firstparty.Plugins(version)
 	for _, p := range plugins {

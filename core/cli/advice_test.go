@@ -27,7 +27,7 @@ func everythingWrong(caller advice.Caller, host string) *advice.Facts {
 	box, names := []wire.MachinePlace{{Name: "box", ID: troubledID}}, []string{"box"}
 	m := wire.Machine{ID: troubledID, Name: "box", Owner: "dana", Presence: wire.Present}
 	m.Readiness.Blockers = []wire.Blocker{{Code: "disk_floor", Remedy: "fleet run MACHINE --repair -- rm big"}}
-	f := &advice.Facts{Now: time.Now(), Caller: caller, HasDepot: true, CanMeet: true, WaitingCopies: 1,
+	f := &advice.Facts{Now: time.Now(), Caller: caller, HasDepot: true, CanRelay: true, WaitingCopies: 1,
 		Machines: map[string]wire.Machine{"box": m, troubledID: m}, Hosts: map[string]string{troubledID: host},
 		OpenOrders: map[string][]wire.OrderRecord{troubledID: {{ID: "long", State: wire.OrderRunning}}},
 		Usage:      &depot.Usage{Space: depot.Space{UsedBytes: 9, LimitBytes: 10}}, Outdated: staleimages.Names{Images: names, Admissions: names},

@@ -77,7 +77,7 @@ func program(getenv func(string) string, version string, commands []*command.Com
 func commands(b installenv.Build, via reach.Reach) []*command.Command {
 	return slices.Concat(
 		light(agent.Commands(b, via)...),
-		light(relay.Commands(via, meetingCommands)...),
+		light(relay.Commands(via, relayCommands)...),
 		host.Commands(b),
 		install.Commands(b),
 		machine.Commands(via),
@@ -117,8 +117,8 @@ func standalone(c *command.Command) *command.Command {
 	return c
 }
 
-// meetingCommands returns the commands that can also reach a machine over a relayed connection.
-func meetingCommands(via reach.Reach) []*command.Command {
+// relayCommands returns the commands that can also reach a machine over a relayed connection.
+func relayCommands(via reach.Reach) []*command.Command {
 	return slices.Concat(file.Commands(via), session.Commands(via), []*command.Command{workspace.Command(via)})
 }
 

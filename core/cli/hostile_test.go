@@ -349,7 +349,7 @@ func runHostile(t *testing.T, name, line, flag string, refuses bool) string {
 		err = p.Links().Save(t.Context(), localstate.Link{Machine: evilID, Name: evil, Host: "127.0.0.1", SSHArgs: []string{"-p", closed}, Last: "host_key_changed"})
 	}
 	if err == nil {
-		err = p.Machines().KeepAddress(evilID, localstate.Address{Value: hostileAddress})
+		err = p.Machines().KeepAudienceKey(evilID, localstate.AudienceKey{Value: hostileAddress})
 	}
 	if err == nil {
 		err = p.Login().KeepKey(t.Context(), clitest.LoginKey)

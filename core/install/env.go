@@ -92,8 +92,8 @@ type Options struct {
 	// Listen is an additional loopback address for agentd's API. "off" removes the address, and "" keeps the
 	// current setting.
 	Listen string
-	// Meetings is "on" or "off", or "" to keep the current setting.
-	Meetings string
+	// Relays is "on" or "off", or "" to keep the current setting.
+	Relays string
 	// Proxy says how the machine reaches the plane.
 	Proxy proxy.Choice
 	// Replace allows moving a machine from another plane to this one.

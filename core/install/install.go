@@ -190,7 +190,7 @@ func (op *installer) match(ctx context.Context) (bool, string, error) {
 	}
 	op.progress.Doc.Matched.PlaneRow = true
 	op.progress.Doc.Machine = &row
-	if err := op.env.learnAddress(id); err != nil {
+	if err := op.env.learnAudienceKey(id); err != nil {
 		return false, "", err
 	}
 	detail := row.Name

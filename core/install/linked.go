@@ -128,7 +128,7 @@ func (m *linked) match(ctx context.Context) (id wire.Identity, err error) {
 		}
 		m.inst.Machine = m.link.Machine
 		m.progress.Doc.Matched.PlaneRow = true
-		return false, m.link.Machine, m.env.learnAddress(id)
+		return false, m.link.Machine, m.env.learnAudienceKey(id)
 	})
 	return id, err
 }
@@ -167,8 +167,8 @@ func (m *linked) recordVersion(ctx context.Context, id string) error {
 	return m.env.Links.Update(ctx, m.link.Machine, func(l *sshlink.Link) { l.Artifact = id })
 }
 
-// learnAddress saves, on the workstation, the address that identifies this machine in signed orders.
-func (e *Env) learnAddress(id wire.Identity) error {
-	err := e.Links.LearnAddress(id.Row.Machine, id)
+// learnAudienceKey saves, on the workstation, the audience and key that identify this machine in signed orders.
+func (e *Env) learnAudienceKey(id wire.Identity) error {
+	err := e.Links.LearnAudienceKey(id.Row.Machine, id)
 	return err
 }

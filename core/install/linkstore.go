@@ -13,8 +13,8 @@ type LinkStore interface {
 	Save(context.Context, sshlink.Link) error
 	Update(ctx context.Context, machine string, change func(*sshlink.Link)) error
 
-	// LearnAddress stores what orders for the machine need. ForgetKey removes its signing key, and Forget everything.
-	LearnAddress(machine string, id wire.Identity) error
+	// LearnAudienceKey stores what orders for the machine need. ForgetKey removes its signing key, and Forget everything.
+	LearnAudienceKey(machine string, id wire.Identity) error
 	ForgetKey(machine string) error
 	Forget(ctx context.Context, machines ...string) error
 

@@ -52,7 +52,7 @@ func (op *installer) registerAndStart(ctx context.Context) (bool, string, error)
 		return false, "", err
 	}
 	reg.Changed = reg.Changed || raised
-	if err := op.setMeetings(ctx); err != nil {
+	if err := op.setRelays(ctx); err != nil {
 		return false, "", err
 	}
 	moved, err := op.listen(ctx)
@@ -174,10 +174,10 @@ func (op *installer) linkStopped(ctx context.Context) error {
 	return op.env.Links.Save(ctx, newLink(op.inst, row, op.version))
 }
 
-// setMeetings stores --meetings on the machine. The agent looks at the file whenever it matters.
-func (op *installer) setMeetings(ctx context.Context) (err error) {
-	file := path.Join(op.inst.Dirs.Data, agentpath.NoMeetingsFile)
-	switch op.opts.Meetings {
+// setRelays stores --meetings on the machine. The agent looks at the file whenever it matters.
+func (op *installer) setRelays(ctx context.Context) (err error) {
+	file := path.Join(op.inst.Dirs.Data, agentpath.NoRelaysFile)
+	switch op.opts.Relays {
 	case "off":
 		_, err = op.inst.Remote.WriteFile(ctx, file, []byte("off\n"), 0o600, false)
 	case "on":

@@ -71,8 +71,8 @@ type Hello struct {
 	Sudo     bool               `json:"sudo,omitempty"`
 	Password *wire.SudoPassword `json:"password,omitempty"`
 
-	// Meeting replaces the SSH configuration if the machine is reached at a depot. Key is then the name of its place.
-	Meeting *wire.MeetingPass `json:"meeting,omitempty"`
+	// Relay replaces the SSH configuration if the machine is reached at a depot. Key is then the name of its place.
+	Relay *wire.RelayPass `json:"meeting,omitempty"`
 
 	// Updates is the value of --updates. Artifacts names an additional directory to search for artifacts.
 	Updates   string `json:"updates,omitempty"`

@@ -67,8 +67,8 @@ func (a *AgentSocket) DialChannel(ctx context.Context) (net.Conn, error) {
 func (a *AgentSocket) dial(ctx context.Context, socket string) (net.Conn, error) {
 	ctx, cancel := context.WithTimeout(ctx, agentDialTimeout)
 	defer cancel()
-	if a.conn.IsMeeting() {
-		return a.dialAtMeeting(ctx, socket)
+	if a.conn.IsRelay() {
+		return a.dialAtRelay(ctx, socket)
 	}
 	if a.conn.ThroughSudo() {
 		return a.dialThroughSudo(ctx, socket)
@@ -273,8 +273,8 @@ func (a *AgentSocket) askMint(ctx context.Context, calls ...call) error {
 		if ctx.Err() != nil {
 			err = ctx.Err()
 		}
-		if a.conn.IsMeeting() {
-			return fault.New(fault.Unreachable, "agent_down", "cannot get a token from the agent of %s: %w", a.conn.meeting, err)
+		if a.conn.IsRelay() {
+			return fault.New(fault.Unreachable, "agent_down", "cannot get a token from the agent of %s: %w", a.conn.relay, err)
 		}
 		return fault.New(fault.Unreachable, "agent_down", "cannot get a token from the agent at %s: %w", a.conn.Config, err).
 			WithHint("SSH works, but the agent is not responding; to restart it, run fleet restart %s", cmp.Or(a.machine, "MACHINE"))

@@ -76,7 +76,7 @@ type Conn struct {
 	Pinned   bool          // the key was already pinned
 	Evidence []hostkey.Evidence
 
-	meeting   string // the machine's name if this is a meeting, which has no peer and no pins
+	relay     string // the machine's name if this is a relay, which has no peer and no pins
 	peer      *Peer
 	client    *ssh.Client
 	stream    net.Conn // the byte stream that the Dialer opened

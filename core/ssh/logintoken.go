@@ -12,9 +12,9 @@ import (
 )
 
 // LoginToken returns an API token. Sessions started with it inherit the environment, umask and resource
-// limits of this SSH login. The token is empty if agentd is too old to support this, and at a meeting.
+// limits of this SSH login. The token is empty if agentd is too old to support this, and at a relay.
 func (a *AgentSocket) LoginToken(ctx context.Context) (secret.Text, error) {
-	if a.conn.IsMeeting() {
+	if a.conn.IsRelay() {
 		return secret.Text{}, nil
 	}
 	if token := a.conn.gatewayToken(ctx); !token.Empty() {

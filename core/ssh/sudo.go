@@ -26,7 +26,7 @@ import (
 //
 //  1. BecomeRoot starts a shell through sudo. All scripts then take turns in that shell. This needs no program of fleet
 //     on the host, so it serves the first steps of an install.
-//  2. StartGateway makes that shell run the gateway, an SSH server on its standard input and output (package agentd/meeting).
+//  2. StartGateway makes that shell run the gateway, an SSH server on its standard input and output (package agentd/relay).
 //     All further shells and streams are channels of the inner connection. The shell lives on, and so does its install lock.
 //
 // After BecomeRoot, no script runs in the person's account. The password is sent only after sudo's prompt, and only once,

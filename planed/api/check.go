@@ -65,8 +65,8 @@ func (a *API) check(c *call) error {
 	check.Gate, check.Retiring = c.gate.Version, c.gate.Retiring
 	check.Wanted.URL, check.Spared.URL = a.now(wire.MaterialURL).Counted()
 	check.Wanted.Trust, check.Spared.Trust = a.now(wire.MaterialTrust).Counted()
-	did, err := a.Store.Check(c.ctx(), store.Check{
-		Machine: id, Gap: a.Policy.MinGap(), Check: check,
+	did, err := a.Store.Check(c.ctx(), store.CheckIn{
+		Machine: id, Gap: a.Policy.MinGap(), CheckIn: check,
 		Body: func() (*wire.CheckBody, error) {
 			var b wire.CheckBody
 			return &b, decodeLenient(c.body, &b)
@@ -157,25 +157,25 @@ func (a *API) verdict(c *call, s machinecred.Standing, id string) error {
 }
 
 // readCheck reads what a check in either form says about itself.
-func readCheck(c *call) (machine.Check, error) {
+func readCheck(c *call) (machine.CheckIn, error) {
 	marks := c.r.Header[wire.HeaderCheck]
 	if len(marks) == 0 {
 		if short, err := wire.ParseShortCheck(c.body); err == nil {
-			return machine.Check{Mark: short.Header, Digest: machine.DigestOfShort(short.Body), Short: true}, nil
+			return machine.CheckIn{Mark: short.Header, Digest: machine.DigestOfShort(short.Body), Short: true}, nil
 		}
 	}
 	if len(marks) != 1 {
-		return machine.Check{}, bad("the request must have exactly one %s header", wire.HeaderCheck)
+		return machine.CheckIn{}, bad("the request must have exactly one %s header", wire.HeaderCheck)
 	}
 	mark, err := wire.ParseCheckHeader(marks[0])
 	if err != nil {
-		return machine.Check{}, bad("%s", err)
+		return machine.CheckIn{}, bad("%s", err)
 	}
-	return machine.Check{Mark: mark, Digest: machine.DigestBody(c.body)}, nil
+	return machine.CheckIn{Mark: mark, Digest: machine.DigestBody(c.body)}, nil
 }
 
 // hasNews reports whether the answer to a check has anything that a wire.ShortAnswer cannot hold.
-func (a *API) hasNews(c *call, did *store.Checked) bool {
+func (a *API) hasNews(c *call, did *store.CheckInResult) bool {
 	return did.Orders || did.Forgot || did.Asked != (machine.Asked{}) || len(a.appendWants(c.made[:0], c.gate.Version, did.Versions)) > 0
 }
 
@@ -313,8 +313,8 @@ func joining(j *wire.Joining) (*machine.Joining, error) {
 	if err != nil {
 		return nil, err
 	}
-	if len(j.SealedAddress) > wire.MaxSealedAddress {
-		return nil, bad("join.sealed_address is longer than %d bytes", wire.MaxSealedAddress)
+	if len(j.SealedAudienceKey) > wire.MaxSealedAudienceKey {
+		return nil, bad("join.sealed_address is longer than %d bytes", wire.MaxSealedAudienceKey)
 	}
-	return &machine.Joining{Installation: installation, SealedAddress: j.SealedAddress}, nil
+	return &machine.Joining{Installation: installation, SealedAudienceKey: j.SealedAudienceKey}, nil
 }

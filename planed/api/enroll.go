@@ -27,11 +27,11 @@ func (a *API) enroll(c *call) error {
 	if err := decodeLenient(c.body, &req); err != nil {
 		return err
 	}
-	if len(req.SealedAddress) > wire.MaxSealedAddress {
-		return bad("sealed_address is longer than %d bytes", wire.MaxSealedAddress)
+	if len(req.SealedAudienceKey) > wire.MaxSealedAudienceKey {
+		return bad("sealed_address is longer than %d bytes", wire.MaxSealedAudienceKey)
 	}
 	now := a.Now()
-	r := enroll.Request{Report: enroll.Report(req.Report), SealedAddress: req.SealedAddress, At: now, ExpiresAt: now.Add(enroll.Life),
+	r := enroll.Request{Report: enroll.Report(req.Report), SealedAudienceKey: req.SealedAudienceKey, At: now, ExpiresAt: now.Add(enroll.Life),
 		From: a.failures.Network(c.r.RemoteAddr)}
 	var err error
 	if r.Installation, err = digest("installation_digest", req.InstallationDigest); err != nil {
@@ -57,7 +57,7 @@ func (a *API) enroll(c *call) error {
 	if err != nil {
 		return err
 	}
-	return c.answer(wire.EnrollAnswer{Code: wire.ShowCode(code), URL: a.url() + wire.PathApprovePage, KeepsAddress: len(r.SealedAddress) > 0,
+	return c.answer(wire.EnrollAnswer{Code: wire.ShowCode(code), URL: a.url() + wire.PathApprovePage, KeepsAudienceKey: len(r.SealedAudienceKey) > 0,
 		ExpiresAt: wire.Time{Time: r.ExpiresAt}, ExpiresS: enroll.Life.Seconds(), PollS: enroll.PollEvery.Seconds()})
 }
 
@@ -109,7 +109,7 @@ func (a *API) lookAtCode(c *call, req wire.CodeRequest) error {
 		return codeError(err)
 	}
 	return c.answer(wire.Enrollment{Schema: wire.SchemaEnrollment, Code: wire.ShowCode(normal), Unproven: true, Report: r.Report,
-		RequestedAt: wire.Time{Time: r.At}, ExpiresAt: wire.Time{Time: r.ExpiresAt}, SealedAddress: r.SealedAddress})
+		RequestedAt: wire.Time{Time: r.At}, ExpiresAt: wire.Time{Time: r.ExpiresAt}, SealedAudienceKey: r.SealedAudienceKey})
 }
 
 // approve handles POST /v1/enrollments/approve.

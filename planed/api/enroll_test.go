@@ -237,7 +237,7 @@ func TestSealedValuesOfLongCodeHaveLimits(t *testing.T) {
 	tooLong := func(limit int) string { return base64.StdEncoding.EncodeToString(make([]byte, limit+1)) }
 	code := w.enroll(secret.New(""), aReport).code
 	for field, rec := range map[string]*httptest.ResponseRecorder{
-		"sealed_address": w.do("POST", wire.PathEnroll, "", fmt.Sprintf(`{"sealed_address":%q}`, tooLong(wire.MaxSealedAddress))),
+		"sealed_address": w.do("POST", wire.PathEnroll, "", fmt.Sprintf(`{"sealed_address":%q}`, tooLong(wire.MaxSealedAudienceKey))),
 		"sealed_signer":  w.do("POST", wire.PathEnrollmentApprove, w.creds["owner"], fmt.Sprintf(`{"code":%q,"sealed_signer":%q}`, code, tooLong(wire.MaxSealedSigner))),
 	} {
 		if rec.Code != http.StatusBadRequest || !strings.Contains(rec.Body.String(), field) {

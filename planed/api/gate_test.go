@@ -55,7 +55,7 @@ func gatedWorld(t *testing.T) (w *world, e *rotation.Engine, old string) {
 	must(t, gatetoken.Make(file, 1))
 	g := gatetoken.New(file, "")
 	e = &rotation.Engine{Kind: wire.MaterialGate, Store: w.store, Replica: "plane", Flat: w.api.Policy.Flat, Log: hclog.NewNullLogger(), Now: w.clock.Now,
-		Material: gatetoken.Material{Gate: g, Store: w.store, Pool: gatetoken.FilePool(file + ".pool"), Log: hclog.NewNullLogger(),
+		Material: gatetoken.SharedSetting{Gate: g, Store: w.store, Pool: gatetoken.FilePool(file + ".pool"), Log: hclog.NewNullLogger(),
 			Present: func(ctx context.Context, v string) (bool, error) { return Present(ctx, w.h, v, "") }}}
 	e.Init()
 	must(t, e.Reload(t.Context()))

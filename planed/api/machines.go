@@ -36,7 +36,7 @@ func (a *API) machine(c *call) error {
 		return notFound(err, id)
 	}
 	m := a.view(r)
-	m.SealedAddress = r.SealedAddress()
+	m.SealedAudienceKey = r.SealedAudienceKey()
 	return c.answer(m)
 }
 

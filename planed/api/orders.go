@@ -42,7 +42,7 @@ func checkSubmission(s *wire.OrderSubmission, now time.Time) error {
 		return bad(`the order's "basis" is too long`)
 	case s.Window.Check() != nil:
 		return bad(`"window" must have the form 02:00-04:00`)
-	case s.Meeting && !s.Repair:
+	case s.Relay && !s.Repair:
 		return bad(`"meeting" requires "repair"`)
 	case s.Repair && (s.Alone || s.InTurn):
 		return bad("a repair order cannot wait for other orders")
@@ -144,9 +144,9 @@ func parseQueryTime(name, value string) (time.Time, error) {
 
 func parseOrderFilter(q url.Values) (store.OrderFilter, error) {
 	f := store.OrderFilter{Limit: ordersPage}
-	var since, endedSince, failed, unresolved, meetings, after string
+	var since, endedSince, failed, unresolved, relays, after string
 	err := bindQuery(q, map[string]*string{"machine": &f.Machine, "id": &f.ID, "state": &f.State, "submitter": &f.Submitter,
-		"batch": &f.Batch, "failed": &failed, "unresolved": &unresolved, "meetings": &meetings, "since": &since, "ended_since": &endedSince, "after": &after})
+		"batch": &f.Batch, "failed": &failed, "unresolved": &unresolved, "meetings": &relays, "since": &since, "ended_since": &endedSince, "after": &after})
 	if err != nil {
 		return f, err
 	}
@@ -166,14 +166,14 @@ func parseOrderFilter(q url.Values) (store.OrderFilter, error) {
 		return f, errors.New(`"failed" must be true or false`)
 	case unresolved != "" && unresolved != "true" && unresolved != "false":
 		return f, errors.New(`"unresolved" must be true or false`)
-	case meetings != "" && meetings != "true" && meetings != "false":
+	case relays != "" && relays != "true" && relays != "false":
 		return f, errors.New(`"meetings" must be true or false`)
 	case f.Submitter != "" && wire.CheckName(f.Submitter) != nil:
 		return f, fmt.Errorf("submitter: %s", wire.ErrName)
 	}
 	f.Failed = failed == "true"
 	f.Unresolved = unresolved == "true"
-	f.Meetings = meetings == "true"
+	f.Relays = relays == "true"
 	if f.Since, err = parseQueryTime("since", since); err != nil {
 		return f, err
 	}

@@ -172,7 +172,7 @@ func TestUpdatedPlaneReadsNewFieldsOfKnownBody(t *testing.T) {
 	w := newWorld(t, machine.Policy{Interval: 30 * time.Second})
 	body := `{"lifecycle":{"state":"running"},"signers":["SHA256:` + base64.RawStdEncoding.EncodeToString(make([]byte, 32)) + `"]}`
 	sum := sha256.Sum256([]byte(body))
-	_, err := w.store.Check(t.Context(), store.Check{Machine: w.id, Check: machine.Check{Presented: machine.Bearer(w.key.Digest()),
+	_, err := w.store.Check(t.Context(), store.CheckIn{Machine: w.id, CheckIn: machine.CheckIn{Presented: machine.Bearer(w.key.Digest()),
 		Mark: wire.CheckHeader{Instance: "a", Seq: 1}, Digest: [16]byte(sum[:16]), At: w.clock.Now()}, // an older planed computes the digest without bodyFormat
 		Body: func() (*wire.CheckBody, error) {
 			return &wire.CheckBody{Lifecycle: wire.Lifecycle{State: wire.SaidRunning}}, nil

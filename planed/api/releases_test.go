@@ -130,8 +130,8 @@ func benchmarkReleaseReport(b *testing.B, s storetest.Importer, machines int) {
 	var ids []string
 	for _, box := range boxes {
 		ids = append(ids, box.ID)
-		_, err := s.Check(ctx, store.Check{Machine: box.ID, Body: func() (*wire.CheckBody, error) { return &wire.CheckBody{Releases: versions}, nil },
-			Check: machine.Check{Presented: box.Request().Presented, Mark: wire.CheckHeader{Instance: "i", Seq: 1}, Digest: [16]byte{1}, At: now}})
+		_, err := s.Check(ctx, store.CheckIn{Machine: box.ID, Body: func() (*wire.CheckBody, error) { return &wire.CheckBody{Releases: versions}, nil },
+			CheckIn: machine.CheckIn{Presented: box.Request().Presented, Mark: wire.CheckHeader{Instance: "i", Seq: 1}, Digest: [16]byte{1}, At: now}})
 		must(b, err)
 	}
 	measure("current", releases, 0)

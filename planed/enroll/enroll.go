@@ -101,14 +101,14 @@ func Digest(typed string) (d secret.Digest, normal string, ok bool) {
 
 // Request is a machine's pending request to join the fleet.
 type Request struct {
-	Installation  secret.Digest
-	Credential    secret.Digest
-	Poll          secret.Digest
-	Report        wire.EnrollReport
-	SealedAddress []byte // opaque to the plane; nil if the machine shows no long code
-	SealedRequest []byte // opaque to the plane; nil unless the machine is a copy of an image
-	At            time.Time
-	ExpiresAt     time.Time
+	Installation      secret.Digest
+	Credential        secret.Digest
+	Poll              secret.Digest
+	Report            wire.EnrollReport
+	SealedAudienceKey []byte // opaque to the plane; nil if the machine shows no long code
+	SealedRequest     []byte // opaque to the plane; nil unless the machine is a copy of an image
+	At                time.Time
+	ExpiresAt         time.Time
 	// From identifies the network of the request. It is a keyed digest that only
 	// shows whether two requests come from the same network. It is kept in memory
 	// only (R18).

@@ -206,13 +206,13 @@ func TestGateRefusesOtherValueWithKnownNumber(t *testing.T) {
 func TestMakeTwiceReturnsSameToken(t *testing.T) { // R26
 	p, s := paths(t)
 	write(t, p, line("1", oldValue))
-	g := Material{Gate: New(p, ""), Pool: FilePool(p + ".pool")}
+	g := SharedSetting{Gate: New(p, ""), Pool: FilePool(p + ".pool")}
 	first, err := g.Make(2)
 	if err != nil {
 		t.Fatal(err)
 	}
 	// After a crash, another process finds the same value.
-	other := Material{Gate: New(p, s), Pool: g.Pool}
+	other := SharedSetting{Gate: New(p, s), Pool: g.Pool}
 	again, err := other.Make(2)
 	if err != nil || again != first {
 		t.Fatalf("%+v after %+v: %v", again, first, err)
@@ -262,7 +262,7 @@ func TestProveFailsDuringOutage(t *testing.T) { // R26
 		"none refused":     {nil, nil, false},
 		"nothing answered": {nil, errors.New("no answer"), false},
 	} {
-		m := Material{Gate: g, Present: func(_ context.Context, v string) (bool, error) { return test.refuses[v], test.err }}
+		m := SharedSetting{Gate: g, Present: func(_ context.Context, v string) (bool, error) { return test.refuses[v], test.err }}
 		if err := m.Prove(t.Context(), 1); (err == nil) != test.good {
 			t.Errorf("%s: Prove(1): got %v, want an error only during an outage", name, err)
 		}

@@ -15,7 +15,7 @@ import (
 	"fleet.example/fleet/planed/rotation"
 )
 
-// Material implements rotation.Material and rotation.Follower for a Gate.
+// Material implements rotation.SharedSetting and rotation.Follower for a Gate.
 //
 // Invariant: the plane never loses a token that the rotation state accepts, whatever happens to the token files.
 // A token is in the pool before its digest is in the state, and stays there until it is retired.
@@ -23,7 +23,7 @@ import (
 // The state decides which tokens exist, and the files are rewritten to match. The files override the state in only
 // two cases: they contain a version that is new to the plane, or an operator swapped or removed current tokens
 // outside a rotation and reloaded the plane.
-type Material struct {
+type SharedSetting struct {
 	*Gate
 	Store rotation.Store
 	Pool  Pool
@@ -34,7 +34,7 @@ type Material struct {
 	Present func(ctx context.Context, value string) (refused bool, err error)
 }
 
-var _ rotation.Material = Material{}
+var _ rotation.SharedSetting = SharedSetting{}
 
 // isRetired reports whether the state has used up t's version, and has no further need for t.
 func isRetired(s rotation.State, t *token) bool {
@@ -104,8 +104,8 @@ func choose(s rotation.State, found Files, pool []*token, edited bool) Files {
 	return Files{primary: slices.MaxFunc(pool, func(a, b *token) int { return cmp.Compare(a.version, b.version) })}
 }
 
-// Load implements rotation.Material. If the files are outdated, it returns the plane's current tokens instead.
-func (m Material) Load() (primary rotation.Holding, secondary *rotation.Holding, hold func(), err error) {
+// Load implements rotation.SharedSetting. If the files are outdated, it returns the plane's current tokens instead.
+func (m SharedSetting) Load() (primary rotation.Holding, secondary *rotation.Holding, hold func(), err error) {
 	ctx := context.Background()
 	found, err := m.Read()
 	if err != nil {
@@ -137,7 +137,7 @@ func (m Material) Load() (primary rotation.Holding, secondary *rotation.Holding,
 }
 
 // edited reports whether someone other than the plane changed the files since it held their tokens.
-func (m Material) edited(s rotation.State, found, held Files) bool {
+func (m SharedSetting) edited(s rotation.State, found, held Files) bool {
 	switch {
 	case held.primary == nil: // the process is starting
 		return !m.Replica
@@ -149,7 +149,7 @@ func (m Material) edited(s rotation.State, found, held Files) bool {
 	return true
 }
 
-func (m Material) noteReverted(s rotation.State, found Files) {
+func (m SharedSetting) noteReverted(s rotation.State, found Files) {
 	if !m.Reverted() {
 		message := "the gate token file was reverted to a retired version; keeping the current token"
 		if found.primary != nil && found.primary.version == s.Version && isRetired(s, found.primary) {
@@ -160,9 +160,9 @@ func (m Material) noteReverted(s rotation.State, found Files) {
 	m.revertedAt.Store(new(time.Now()))
 }
 
-// Make implements rotation.Material. It prefers a token that an operator has put into the files. All replicas
+// Make implements rotation.SharedSetting. It prefers a token that an operator has put into the files. All replicas
 // choose the token that reached the pool first.
-func (m Material) Make(version int64) (rotation.Holding, error) {
+func (m SharedSetting) Make(version int64) (rotation.Holding, error) {
 	found, err := m.Read()
 	if err != nil {
 		return rotation.Holding{}, err
@@ -180,7 +180,7 @@ func (m Material) Make(version int64) (rotation.Holding, error) {
 
 // Follow implements rotation.Follower. A plane that cannot write its files still accepts the right tokens.
 // The write error surfaces later, when Erase runs.
-func (m Material) Follow(ctx context.Context, s rotation.State) error {
+func (m SharedSetting) Follow(ctx context.Context, s rotation.State) error {
 	held := m.files()
 	pool, err := m.Pool.exchange(ctx, s, held.tokens())
 	if err != nil {
@@ -209,7 +209,7 @@ func (m Material) Follow(ctx context.Context, s rotation.State) error {
 
 // Prove verifies that the plane rejects a retired token by sending a test request with it. A token that has
 // already been erased needs no test, because the plane accepts only tokens that it holds.
-func (m Material) Prove(ctx context.Context, retired int64) error {
+func (m SharedSetting) Prove(ctx context.Context, retired int64) error {
 	t := m.files().token(retired)
 	if t == nil {
 		return nil

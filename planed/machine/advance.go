@@ -14,14 +14,14 @@ import (
 //
 // The invariant: at most one installation ever checks with an admission, and only before it expires. While the admission
 // is unused, the row accepts generation 1, which is in the file, for Row.Join only. Join stages a secret of the machine,
-// together with its installation and its sealed address. A later Join replaces all three, so a machine can start over
+// together with its installation and its sealed audience and key. A later Join replaces all three, so a machine can start over
 // after a crash. The first use of the staged secret ends the admission, and makes generation 1 outdated.
 //
 // The credential is not marked as proven before that. Stores therefore take every request to the row, and answer none
 // from their summary of it, which does not know the expiry.
 type Advance struct {
-	ExpiresAt     time.Time `json:"expires_at,omitzero"` // zero once the admission is used
-	SealedAddress []byte    `json:"sealed_address,omitempty"`
+	ExpiresAt         time.Time `json:"expires_at,omitzero"` // zero once the admission is used
+	SealedAudienceKey []byte    `json:"sealed_address,omitempty"`
 }
 
 // Unused reports whether the machine was admitted in advance and has not checked yet.
@@ -43,8 +43,8 @@ func (a Advance) view(now time.Time) *wire.MachineAdmission {
 
 // Joining is what a machine sends when it uses its admission.
 type Joining struct {
-	Installation  secret.Digest
-	SealedAddress []byte
+	Installation      secret.Digest
+	SealedAudienceKey []byte
 }
 
 // ErrOtherRecord means that a joining installation already belongs to another machine record.
@@ -66,14 +66,14 @@ func (r *Row) Join(by Proof, generation int64, digest secret.Digest, j Joining, 
 	}
 	did.Changed = true
 	r.Installation = j.Installation
-	r.Advance.SealedAddress = j.SealedAddress
+	r.Advance.SealedAudienceKey = j.SealedAudienceKey
 	return did, r.events(now, r.actor(), "credential.rotate", map[string]string{"generation": itoa(generation)}), nil
 }
 
-// SealedAddress returns the sealed order address, once it is certain which installation is the machine.
-func (r *Row) SealedAddress() []byte {
+// SealedAudienceKey returns the sealed order audience and key, once it is certain which installation is the machine.
+func (r *Row) SealedAudienceKey() []byte {
 	if r.Advance.Unused() {
 		return nil
 	}
-	return r.Advance.SealedAddress
+	return r.Advance.SealedAudienceKey
 }

@@ -44,12 +44,12 @@ func TestCustomFactsDoNotCrowdOutBuiltInOnes(t *testing.T) {
 
 func TestFactsOutlastRestartButNotRollback(t *testing.T) { // R44
 	var r Row
-	r.copyReport(Check{}, &wire.CheckBody{Capacity: &wire.Capacity{}, Facts: map[string]string{"app": "1"}})
-	r.copyReport(Check{}, &wire.CheckBody{})
+	r.copyReport(CheckIn{}, &wire.CheckBody{Capacity: &wire.Capacity{}, Facts: map[string]string{"app": "1"}})
+	r.copyReport(CheckIn{}, &wire.CheckBody{})
 	if r.Told.Facts["app"] != "1" {
 		t.Error("the first check after a restart removed the facts")
 	}
-	r.copyReport(Check{}, &wire.CheckBody{Capacity: &wire.Capacity{}})
+	r.copyReport(CheckIn{}, &wire.CheckBody{Capacity: &wire.Capacity{}})
 	if r.Told.Facts != nil {
 		t.Errorf("an agent that reports no facts has %v", r.Told.Facts)
 	}
@@ -59,7 +59,7 @@ func TestUninstalledAgentLeavesNoBlocker(t *testing.T) {
 	drained := &wire.CheckReadiness{Blockers: []wire.Blocker{{Code: wire.CodeDraining, Severity: wire.SeverityBlock}}}
 	for reason, want := range map[string]int{wire.ReasonReboot: 1, wire.ReasonUninstall: 0} {
 		var r Row
-		r.copyReport(Check{}, &wire.CheckBody{Lifecycle: wire.Lifecycle{State: wire.SaidStopping, Reason: &reason}, Readiness: drained})
+		r.copyReport(CheckIn{}, &wire.CheckBody{Lifecycle: wire.Lifecycle{State: wire.SaidStopping, Reason: &reason}, Readiness: drained})
 		if len(r.Told.Blockers) != want {
 			t.Errorf("%s: got %v", reason, r.Told.Blockers)
 		}

@@ -20,8 +20,8 @@ const (
 	maxText     = wire.MaxBlockerText
 )
 
-// Check is one check as the plane received it.
-type Check struct {
+// CheckIn is one check as the plane received it.
+type CheckIn struct {
 	Presented Proof
 	Mark      wire.CheckHeader
 	Digest    [16]byte // digest of the exact bytes of the body
@@ -47,7 +47,7 @@ type Check struct {
 }
 
 // HasBody reports whether the check's body is the one with this digest.
-func (c *Check) HasBody(digest BodyDigest) bool {
+func (c *CheckIn) HasBody(digest BodyDigest) bool {
 	if c.Short {
 		return wire.ShortDigest(c.Digest[:]) == wire.ShortDigest(digest[:])
 	}
@@ -55,7 +55,7 @@ func (c *Check) HasBody(digest BodyDigest) bool {
 }
 
 // GivenMark returns the mark of the plane's response.
-func (c *Check) GivenMark() []byte {
+func (c *CheckIn) GivenMark() []byte {
 	if c.Short {
 		return c.Given[:wire.ShortMarkLen]
 	}
@@ -71,7 +71,7 @@ type Heard struct {
 
 // RecordCheck applies a check to the row. If the check arrived out of order, RecordCheck records only the use of the
 // credential and any evidence of a clone (R12).
-func (r *Row) RecordCheck(c Check, body *wire.CheckBody) Heard {
+func (r *Row) RecordCheck(c CheckIn, body *wire.CheckBody) Heard {
 	standing, events, changed := r.Use(c.Presented, c.At)
 	h := Heard{Standing: standing, Events: events, Changed: changed}
 	if standing != machinecred.Current && standing != machinecred.Next {
@@ -119,7 +119,7 @@ func (r *Row) RecordCheck(c Check, body *wire.CheckBody) Heard {
 // A new feature of agents changes the value by itself.
 var bodyFormat = byte(14 + len(wire.AgentFeatures))
 
-func (r *Row) copyReport(c Check, b *wire.CheckBody) {
+func (r *Row) copyReport(c CheckIn, b *wire.CheckBody) {
 	t, now := &r.Told, c.At.UTC()
 	said, reason := wire.SaidRunning, ""
 	if b.Lifecycle.State == wire.SaidStopping {

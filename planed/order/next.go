@@ -44,7 +44,7 @@ func (c *Claim) Refuses(e *Entry) bool { return holdsBack(c.Holds, e.Terms) }
 // For example, a full disk does not block a repair.
 func holdsBack(reason string, t Terms) bool {
 	switch {
-	case reason == "", t.Meeting:
+	case reason == "", t.Relay:
 		return false
 	case t.Repair:
 		return !wire.YieldsToRepair(reason)
@@ -159,7 +159,7 @@ func occupancyOf(queue []Entry, c Claim, now time.Time) occupancy {
 		if e.Claimed && e.inLine(now) {
 			used.turn = true
 		}
-		if !e.Claimed || c.Lacks(e) || e.Terms.Meeting {
+		if !e.Claimed || c.Lacks(e) || e.Terms.Relay {
 			continue
 		}
 		used.active = true

@@ -71,7 +71,7 @@ type Order struct {
 
 // New returns a new order. The store must set its number.
 func New(s *wire.OrderSubmission, by machine.By, owner string, now time.Time) *Order {
-	terms := Terms{Machine: s.Machine, InTurn: s.InTurn, Repair: s.Repair, Meeting: s.Meeting, NotBefore: s.NotBefore.UTC(), NamedAt: Later(now, by.Joined)}
+	terms := Terms{Machine: s.Machine, InTurn: s.InTurn, Repair: s.Repair, Relay: s.Relay, NotBefore: s.NotBefore.UTC(), NamedAt: Later(now, by.Joined)}
 	terms.Window.Daily = s.Window
 	terms.Basis = s.Basis
 	terms.NeedsBatches = s.InTurn || s.Repair || !s.NotBefore.IsZero() || !s.Window.IsZero()
@@ -95,8 +95,8 @@ func (o *Order) event(now time.Time, actor, action, code string) audit.Event {
 	if o.Terms.Actor != "" && o.Terms.Actor != actor {
 		detail["submitted_by"] = o.Terms.Actor
 	}
-	if o.Terms.Meeting {
-		detail["kind"] = wire.MeetingVerb
+	if o.Terms.Relay {
+		detail["kind"] = wire.RelayVerb
 	}
 	if code != "" {
 		detail["code"] = code
@@ -138,7 +138,7 @@ func (o *Order) Failed(now time.Time) bool {
 	state := o.StateAt(now)
 	finished := wire.OrderEnded(state) && state != wire.OrderCancelled
 	exitedZero := o.Exit != nil && *o.Exit == 0
-	return finished && !exitedZero && !o.Terms.Meeting
+	return finished && !exitedZero && !o.Terms.Relay
 }
 
 // Silent reports whether the machine has the order, but has not reported about it within Lease, or
@@ -253,7 +253,7 @@ func (o *Order) Report(r *wire.OrderReport, now time.Time) (changed bool, events
 			o.StartedAt = now.UTC()
 			o.EndedAt = time.Time{}
 		}
-		if changed && o.Terms.Meeting {
+		if changed && o.Terms.Relay {
 			events = append(events, o.event(now, "machine:"+o.Machine, "meeting.begin", ""))
 		}
 		// The code stays until the order ends, so that a machine cannot change the record without limit.
@@ -377,7 +377,7 @@ func (o *Order) View(m *wire.Machine, name string, now, opened time.Time) wire.O
 	v := wire.OrderRecord{ID: o.GivenID(), Machine: o.Machine, MachineName: name, Submitter: o.Submitter, Actor: o.Terms.Actor, State: o.StateAt(now), Silent: o.Silent(now, opened),
 		Code: o.Code, Exit: o.Exit, SubmittedAt: wire.Time{Time: o.SubmittedAt}, StartedAt: wire.TimeOf(o.StartedAt),
 		EndedAt: wire.TimeOf(o.EndedAt), ExpiresAt: wire.Time{Time: o.ExpiresAt}, SizeBytes: o.Size, Alone: o.Alone,
-		Batch: o.Terms.Batch, Retried: o.Terms.Retried, Repair: o.Terms.Repair, Meeting: o.Terms.Meeting, NotBefore: wire.TimeOf(o.Terms.NotBefore), Stop: o.Terms.Stop,
+		Batch: o.Terms.Batch, Retried: o.Terms.Retried, Repair: o.Terms.Repair, Relay: o.Terms.Relay, NotBefore: wire.TimeOf(o.Terms.NotBefore), Stop: o.Terms.Stop,
 		ShutdownPending: o.Terms.Return.Shutdown, Awaits: o.Awaits, Kind: o.Terms.Kind, Release: o.Terms.Release, Proof: o.Terms.Proof,
 		Warning: o.Terms.Warning, Cause: o.Terms.Cause, Window: o.Terms.Window.Daily}
 	if !o.Succeeded() { // an older planed takes a result and leaves the phase as it is

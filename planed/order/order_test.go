@@ -264,15 +264,15 @@ func FuzzEntry(f *testing.F) {
 	})
 }
 
-func TestMeetingNeverFails(t *testing.T) { // R50
-	for _, meeting := range []bool{false, true} {
+func TestRelayNeverFails(t *testing.T) { // R50
+	for _, relay := range []bool{false, true} {
 		o := example(1)
-		o.Terms.Meeting = meeting
+		o.Terms.Relay = relay
 		o.Claim(now)
-		report(t, o, wire.OrderReport{State: wire.OrderDone, Exit: new(wire.ExitMeetingStopped)}, wire.OrderDone)
-		shown := wire.OrderRecord{State: o.State, Exit: o.Exit, Meeting: meeting}
-		if o.Failed(now) == meeting || shown.Failed() == meeting {
-			t.Errorf("with meeting=%v, the plane says failed=%v, and a client %v", meeting, o.Failed(now), shown.Failed())
+		report(t, o, wire.OrderReport{State: wire.OrderDone, Exit: new(wire.ExitRelayStopped)}, wire.OrderDone)
+		shown := wire.OrderRecord{State: o.State, Exit: o.Exit, Relay: relay}
+		if o.Failed(now) == relay || shown.Failed() == relay {
+			t.Errorf("with meeting=%v, the plane says failed=%v, and a client %v", relay, o.Failed(now), shown.Failed())
 		}
 	}
 }

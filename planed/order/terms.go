@@ -26,7 +26,7 @@ type Terms struct {
 	NeedsBatches bool      `json:"guarded,omitempty"`
 	InTurn       bool      `json:"in_turn,omitempty"`
 	Repair       bool      `json:"repair,omitempty"`
-	Meeting      bool      `json:"meeting,omitempty"` // the order opens a relayed connection; an older planed drops this, and treats it as a repair
+	Relay        bool      `json:"meeting,omitempty"` // the order opens a relayed connection; an older planed drops this, and treats it as a repair
 	NotBefore    time.Time `json:"not_before,omitzero"`
 	Window       Window    `json:"window,omitzero"`
 	RetryAt      time.Time `json:"retry_at,omitzero"` // the real Order.RetryAt of an order with NeedsBatches

@@ -76,7 +76,7 @@ func behindPaused(queue []Entry, own *Entry, now time.Time) bool {
 
 // precedes reports whether e must end before another order of the same machine can start.
 func (e *Entry) precedes(own *Entry, now time.Time) bool {
-	if own.Terms.Repair || e.Terms.Meeting || e.Number == own.Number {
+	if own.Terms.Repair || e.Terms.Relay || e.Number == own.Number {
 		return false
 	}
 	if !e.Claimed && e.Terms.Kind == wire.KindUpdate && e.Terms.AwaitsIdle && own.Terms.Release != nil {

@@ -6,7 +6,7 @@
 //   - Reading the database reveals no secret. Records are encrypted with a key that exists only in the data
 //     directories (see Board). A replica of another plane cannot decrypt the records and does not start.
 //   - An outdated data directory changes nothing on the plane. The replica overwrites it with the current
-//     files (see Files) and gate tokens (see gatetoken.Material).
+//     files (see Files) and gate tokens (see gatetoken.SharedSetting).
 //   - A replica never refuses a request based on stale state. It caches the rotation states and reloads them
 //     every second. The API also reloads them before any refusal that depends on them (see Member.Refresh).
 //     If the reload fails, the answer is 503.

@@ -227,37 +227,37 @@ func (f *Files) take(r *filesRecord, local contents) (err error) {
 
 // Material wraps m, which manages the plane's URL or trust roots, so that its files stay in sync across
 // replicas.
-func (f *Files) Material(m rotation.Material) rotation.Material { return material{m, f} }
+func (f *Files) Material(m rotation.SharedSetting) rotation.SharedSetting { return material{m, f} }
 
 type material struct {
-	rotation.Material
+	rotation.SharedSetting
 	files *Files
 }
 
-// Load implements rotation.Material. It syncs the local files from the database first, so that the rotation
+// Load implements rotation.SharedSetting. It syncs the local files from the database first, so that the rotation
 // engine never adopts an outdated value.
 func (m material) Load() (rotation.Holding, *rotation.Holding, func(), error) {
 	if err := m.files.Follow(context.Background()); err != nil {
 		return rotation.Holding{}, nil, nil, err
 	}
-	return m.Material.Load()
+	return m.SharedSetting.Load()
 }
 
 // Follow implements rotation.Follower.
 func (m material) Follow(ctx context.Context, s rotation.State) error {
 	err := m.files.Follow(ctx)
-	if inner, ok := m.Material.(rotation.Follower); ok && err == nil {
+	if inner, ok := m.SharedSetting.(rotation.Follower); ok && err == nil {
 		err = inner.Follow(ctx, s)
 	}
 	return err
 }
 
-// Erase implements rotation.Material. After erasing the old version locally, it publishes the changed files, so
+// Erase implements rotation.SharedSetting. After erasing the old version locally, it publishes the changed files, so
 // that they are in the database before the rotation ends.
 func (m material) Erase(keep int64) error {
 	m.files.mu.Lock()
 	defer m.files.mu.Unlock()
-	if err := m.Material.Erase(keep); err != nil {
+	if err := m.SharedSetting.Erase(keep); err != nil {
 		m.files.agreed = nil
 		return err
 	}

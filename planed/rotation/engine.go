@@ -75,9 +75,9 @@ type Store interface {
 	Since() time.Time
 }
 
-// Material manages this replica's local copy of the value being rotated: the gate token, the URL or the trust
+// SharedSetting manages this replica's local copy of the value being rotated: the gate token, the URL or the trust
 // roots. Its methods are never called concurrently.
-type Material interface {
+type SharedSetting interface {
 	// Load reads the local values without activating them. Calling the returned "hold" function makes them
 	// available to the next Apply.
 	Load() (primary Holding, secondary *Holding, hold func(), err error)
@@ -98,7 +98,7 @@ type Material interface {
 type Engine struct {
 	Kind     string
 	Store    Store
-	Material Material
+	Material SharedSetting
 	Replica  string               // this replica's ID
 	Flat     func() time.Duration // how long the old version must go unused before it is rejected; exceeds the longest check interval
 	Pause    time.Duration        // delay between calls to Pass while a rotation is running

@@ -59,7 +59,7 @@ func (n *Now) Want(has int64) (version int64, ok bool) {
 	return n.Version, true
 }
 
-// Counted returns the values for machine.Check.Wanted and Spared: the target version, and the lowest version
+// Counted returns the values for machine.CheckIn.Wanted and Spared: the target version, and the lowest version
 // that the rotation is phasing out. Both are 0 if no version is being phased out.
 func (n *Now) Counted() (wanted, spared int64) {
 	if n == nil || !n.Retires {

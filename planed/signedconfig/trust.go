@@ -27,7 +27,7 @@ type Authority interface {
 	Retire(roots []*x509.Certificate) error
 }
 
-// Trust holds the plane's trust roots. It implements rotation.Material.
+// Trust holds the plane's trust roots. It implements rotation.SharedSetting.
 type Trust struct {
 	Dir       string
 	Store     States
@@ -41,7 +41,7 @@ type Trust struct {
 	retired  []*x509.Certificate // the roots that were last passed to Authority.Retire
 }
 
-var _ rotation.Material = (*Trust)(nil)
+var _ rotation.SharedSetting = (*Trust)(nil)
 
 // systemRoots is the digest of the value wire.SystemRoots.
 var systemRoots = digest(wire.SystemRoots)
@@ -95,7 +95,7 @@ func (t *Trust) find(d secret.Digest) *x509.Certificate {
 	return nil
 }
 
-// Load implements rotation.Material. It returns the roots that the certificate authority has
+// Load implements rotation.SharedSetting. It returns the roots that the certificate authority has
 // already read from its files.
 func (t *Trust) Load() (primary rotation.Holding, secondary *rotation.Holding, hold func(), err error) {
 	s, err := t.Store.RotationState(context.Background(), wire.MaterialTrust)
@@ -110,7 +110,7 @@ func (t *Trust) Load() (primary rotation.Holding, secondary *rotation.Holding, h
 	return primary, secondary, func() {}, nil
 }
 
-// Make implements rotation.Material. It returns the version and digest of the new root in the rotation's signed
+// Make implements rotation.SharedSetting. It returns the version and digest of the new root in the rotation's signed
 // statement. It does not create the root; "planed ca new-root" must already have done that.
 func (t *Trust) Make(version int64) (rotation.Holding, error) {
 	h, err := made(t.Store, wire.MaterialTrust, version)
@@ -120,7 +120,7 @@ func (t *Trust) Make(version int64) (rotation.Holding, error) {
 	return h, err
 }
 
-// Apply implements rotation.Material. In the narrow step, the plane stops trusting the retired
+// Apply implements rotation.SharedSetting. In the narrow step, the plane stops trusting the retired
 // root.
 func (t *Trust) Apply(s rotation.State) (versions []int64) {
 	living := []rotation.Holding{{Version: s.Version, Digest: s.Digest}}

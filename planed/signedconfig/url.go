@@ -20,7 +20,7 @@ import (
 // size, so the oldest URLs are dropped.
 const maxFormer = 60
 
-// URL is the URL of the plane. It implements rotation.Material.
+// URL is the URL of the plane. It implements rotation.SharedSetting.
 type URL struct {
 	Dir   string
 	Store States
@@ -53,7 +53,7 @@ type addresses struct {
 	abandoned string
 }
 
-var _ rotation.Material = (*URL)(nil)
+var _ rotation.SharedSetting = (*URL)(nil)
 
 // NewURL returns a URL that manages the address of the plane whose data directory is dir.
 func NewURL(dir string, p datadir.Plane, store States) *URL {
@@ -131,7 +131,7 @@ func (u *URL) Hold(p datadir.Plane) {
 	u.plane = p
 }
 
-// Load implements rotation.Material. It reads the URL in use from plane.json, and the other URL of
+// Load implements rotation.SharedSetting. It reads the URL in use from plane.json, and the other URL of
 // a running rotation from the store.
 func (u *URL) Load() (primary rotation.Holding, secondary *rotation.Holding, hold func(), err error) {
 	p, err := datadir.Load(u.Dir)
@@ -146,7 +146,7 @@ func (u *URL) Load() (primary rotation.Holding, secondary *rotation.Holding, hol
 	return primary, secondary, func() { u.Hold(p) }, nil
 }
 
-// Make implements rotation.Material. There is nothing to create for a URL, so Make just returns the version and
+// Make implements rotation.SharedSetting. There is nothing to create for a URL, so Make just returns the version and
 // digest from the rotation's signed statement.
 func (u *URL) Make(version int64) (rotation.Holding, error) {
 	return made(u.Store, wire.MaterialURL, version)
@@ -169,7 +169,7 @@ func made(store States, kind string, version int64) (rotation.Holding, error) {
 	return signing.Holding, err
 }
 
-// Apply implements rotation.Material. It makes the plane reject checks sent to URLs that have been retired in
+// Apply implements rotation.SharedSetting. It makes the plane reject checks sent to URLs that have been retired in
 // s.
 func (u *URL) Apply(s rotation.State) (versions []int64) {
 	u.mu.Lock()
@@ -251,7 +251,7 @@ func (u *URL) Prove(ctx context.Context, retired int64) error {
 	return nil
 }
 
-// Erase implements rotation.Material. For a URL, it deletes nothing: it writes the URL of the given
+// Erase implements rotation.SharedSetting. For a URL, it deletes nothing: it writes the URL of the given
 // version to plane.json as the current one, and adds the retired one to the list of former URLs.
 func (u *URL) Erase(keep int64) error {
 	now := u.now.Load()

@@ -18,7 +18,7 @@ type OrderFilter struct {
 	Batch      string    // only the current order of each machine in the batches with this ID
 	Failed     bool      // see order.Order.Failed; a failure does not count if a retry has succeeded
 	EndedSince time.Time // only orders that have ended or expired since this time
-	Meetings   bool      // only meetings that have begun
+	Relays     bool      // only relays that have begun
 	Submitter  string
 	Since      time.Time
 	Before     uint64 // only orders with a lower number

@@ -91,17 +91,17 @@ type GoneError struct{ Deleted *wire.Deleted }
 
 func (e *GoneError) Error() string { return "machine " + e.Deleted.Machine + " was deleted" }
 
-// Check is one check from a machine. The Body function decodes the request body. It is called at most once, and
+// CheckIn is one check from a machine. The Body function decodes the request body. It is called at most once, and
 // only if the body could change the row.
-type Check struct {
+type CheckIn struct {
 	Machine string
 	Gap     time.Duration // Policy.MinGap, for machine.Meter; 0 disables the rate limit
-	machine.Check
+	machine.CheckIn
 	Body func() (*wire.CheckBody, error)
 }
 
 // Checked contains the values that the plane needs to answer a check.
-type Checked struct {
+type CheckInResult struct {
 	Standing   machinecred.Standing
 	Generation int64 // current generation
 	Asked      machine.Asked
@@ -147,7 +147,7 @@ type Admitted struct {
 type Machines interface {
 	// Check authenticates and records a check. A rejected credential is not an error: the result then has a
 	// Standing other than Current or Next. An error from c.Body is returned unchanged.
-	Check(ctx context.Context, c Check) (Checked, error)
+	Check(ctx context.Context, c CheckIn) (CheckInResult, error)
 	// Known reports whether "by" is a current or former credential of the machine, without reading the disk. The
 	// API uses it only to decide whether to read a large request. Methods that change data verify the credential
 	// again.
@@ -296,9 +296,9 @@ type Token struct {
 	Roots     string // wire.HeaderRoots of the last request
 }
 
-// Material is the part of a store that handles material rotations. It provides everything that a rotation
+// SharedSettings is the part of a store that handles material rotations. It provides everything that a rotation
 // engine needs.
-type Material interface {
+type SharedSettings interface {
 	rotation.Store
 	// Material authenticates a machine that fetches material, using the machine's current row. Any result other
 	// than Current or Next means that the credential was rejected. A staged credential becomes current on its
@@ -401,7 +401,7 @@ type Store interface {
 	Enrollments
 	JoinTokens
 	Web
-	Material
+	SharedSettings
 	Auditor
 	Timelines
 	Maintenance

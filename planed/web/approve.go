@@ -105,7 +105,7 @@ func (p *Pages) decide(w http.ResponseWriter, r *http.Request, v visitor) {
 	if dec.Approve {
 		done.Title, done.Machine = "Admitted", did.Row.ID
 		done.Message = "The machine is admitted and belongs to you. It will connect within seconds."
-		if len(did.Request.SealedAddress) > 0 {
+		if len(did.Request.SealedAudienceKey) > 0 {
 			done.Message += " Before you send its first order, run the fleet host audience command that the machine prints. It accepts orders only from the signers in its bundle."
 		}
 		if p.nameIsTaken(r, did.Row) {

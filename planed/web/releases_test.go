@@ -52,8 +52,8 @@ func (s *site) shops(n int) map[string]string {
 	}
 	warning := wire.Blocker{Code: wire.CodeHealthFailing, Severity: wire.SeverityWarn, Detail: "the health check release/till=v4 fails"}
 	body := &wire.CheckBody{Readiness: &wire.CheckReadiness{Blockers: []wire.Blocker{warning}}, Releases: []wire.MachineRelease{{ReleaseMark: mark, Unhealthy: true}}}
-	_, err = s.store.Check(ctx, store.Check{Machine: batch.Orders[6].Machine, Body: func() (*wire.CheckBody, error) { return body, nil },
-		Check: machine.Check{Presented: machine.Bearer(secret.Of(name(6)).Digest()), Mark: wire.CheckHeader{Instance: "i", Seq: 2}, Digest: [16]byte{2}, At: now}})
+	_, err = s.store.Check(ctx, store.CheckIn{Machine: batch.Orders[6].Machine, Body: func() (*wire.CheckBody, error) { return body, nil },
+		CheckIn: machine.CheckIn{Presented: machine.Bearer(secret.Of(name(6)).Digest()), Mark: wire.CheckHeader{Instance: "i", Seq: 2}, Digest: [16]byte{2}, At: now}})
 	must(s.t, err)
 	return ids
 }

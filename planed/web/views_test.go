@@ -39,8 +39,8 @@ func (s *site) running(name, env string, blockers ...wire.Blocker) string {
 	id := s.admit(name, env)
 	body := &wire.CheckBody{Readiness: &wire.CheckReadiness{Blockers: blockers}, Capacity: &wire.Capacity{CPUs: 4, Load: 0.5, MemoryBytes: 6 << 30, DiskBytes: 200 << 20}}
 	must(s.t, json.Unmarshal([]byte(`{"version":"1.0.0","os":"linux","arch":"amd64","facts":{"app":"<script>"},"lifecycle":{"state":"running"}}`), body))
-	_, err := s.store.Check(s.t.Context(), store.Check{Machine: id, Body: func() (*wire.CheckBody, error) { return body, nil },
-		Check: machine.Check{Presented: machine.Bearer(secret.Of(name).Digest()), Mark: wire.CheckHeader{Instance: "i", Seq: 1}, Digest: [16]byte{1}, At: s.clock.Now()}})
+	_, err := s.store.Check(s.t.Context(), store.CheckIn{Machine: id, Body: func() (*wire.CheckBody, error) { return body, nil },
+		CheckIn: machine.CheckIn{Presented: machine.Bearer(secret.Of(name).Digest()), Mark: wire.CheckHeader{Instance: "i", Seq: 1}, Digest: [16]byte{1}, At: s.clock.Now()}})
 	must(s.t, err)
 	return id
 }

@@ -57,6 +57,6 @@ func newMachine(id string, i, n int) (*machine.Row, []audit.Event) {
 	if i%1000 == 999 {
 		body.Readiness.Blockers = []wire.Blocker{{Code: "disk_floor", Detail: "1 % of the disk is free", Remedy: "remove files"}}
 	}
-	heard := r.RecordCheck(machine.Check{Presented: machine.Bearer(key), Mark: wire.CheckHeader{Instance: "bench", Seq: 1}, Digest: machine.DigestBody(nil), At: at}, body)
+	heard := r.RecordCheck(machine.CheckIn{Presented: machine.Bearer(key), Mark: wire.CheckHeader{Instance: "bench", Seq: 1}, Digest: machine.DigestBody(nil), At: at}, body)
 	return r, append(events, heard.Events...)
 }

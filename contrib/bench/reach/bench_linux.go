@@ -71,7 +71,7 @@ func run(ctx context.Context, bin, part string, size manySize) error {
 		name string
 		do   func(context.Context, *bench) error
 	}{{"warm", warm}, {"connect", connect}, {"trips", trips}, {"jumps", jumps}, {"many", size.measure}, {"sudo", size.throughSudo},
-		{"links", links}, {"copies", copies}, {"gigabyte", gigabyte}, {"copybytes", copyBytes}, {"watches", watches}, {"sessions", sessions}, {"distance", distance}, {"orders", orders}, {"meetings", meetings}} {
+		{"links", links}, {"copies", copies}, {"gigabyte", gigabyte}, {"copybytes", copyBytes}, {"watches", watches}, {"sessions", sessions}, {"distance", distance}, {"orders", orders}, {"meetings", relays}} {
 		if part != "" && part != p.name {
 			continue
 		}

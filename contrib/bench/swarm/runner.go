@@ -28,21 +28,21 @@ type Orders struct {
 
 // orderState is what a machine keeps about its orders while its agent restarts.
 type orderState struct {
-	journal *order.Journal
-	address address.Address
+	journal     *order.Journal
+	audienceKey address.AudienceKey
 
 	mu       sync.Mutex
 	outcomes map[string]order.Outcome // by session
 }
 
-// Address returns the address at which the machine accepts orders. It is empty without Options.Orders.
-func (m *Machine) Address() address.Address { return m.orders.address }
+// AudienceKey returns the address at which the machine accepts orders. It is empty without Options.Orders.
+func (m *Machine) Address() address.AudienceKey { return m.orders.audienceKey }
 
 func (m *Machine) openJournal() (err error) {
 	if m.orders.journal, _, err = order.Open(new(journalFile)); err != nil {
 		return err
 	}
-	m.orders.address = address.Address{Audience: secret.New("").Digest().Hex(), Recipient: m.orders.journal.Recipient()}
+	m.orders.audienceKey = address.AudienceKey{Audience: secret.New("").Digest().Hex(), EncryptionKey: m.orders.journal.Recipient()}
 	m.orders.outcomes = map[string]order.Outcome{}
 	return nil
 }
@@ -53,7 +53,7 @@ func (s *Swarm) newRunner(ctx context.Context, m *Machine, loop *check.Loop) *or
 		Journal: m.orders.journal,
 		Gate: &order.Gate{
 			Machine: func() string { return m.ID },
-			Address: m.orders.address,
+			Own:     m.orders.audienceKey,
 			Key:     m.orders.journal,
 			Signature: order.SignedBy(func() ([]wire.Signer, error) {
 				keys, _, err := signerfile.Parse(s.options.Orders.Signers.Format())

@@ -115,9 +115,9 @@ type machine struct {
 // newMachine takes a name of one hexadecimal letter.
 func newMachine(t *testing.T, name string, lists *teamlist.InForce) *machine {
 	key := must(order.NewKey())
-	address := order.Address{Audience: strings.Repeat(name, 64), Recipient: key.Recipient()}
-	m := &machine{data: t.TempDir(), Machine: teamdir.Machine{ID: wire.NewMachineID(), Name: name, Address: address.String()}}
-	m.gate = agentorder.Gate{Machine: func() string { return m.ID }, Address: address, Key: key, Signature: agentorder.SignedBy(m.signers)}
+	audienceKey := order.AudienceKey{Audience: strings.Repeat(name, 64), EncryptionKey: key.Recipient()}
+	m := &machine{data: t.TempDir(), Machine: teamdir.Machine{ID: wire.NewMachineID(), Name: name, AudienceKey: audienceKey.String()}}
+	m.gate = agentorder.Gate{Machine: func() string { return m.ID }, Own: audienceKey, Key: key, Signature: agentorder.SignedBy(m.signers)}
 	must(signers.Set(m.data, []wire.Signer{emergency.key()}, signers.Now))
 	check(signers.UnderList(t.Context(), m.data, lists.Flat(lists.ForNewParty()), signers.Now, func(c signers.Change) error {
 		_, _, err := signers.Sync(m.data, c.TeamList, false, signers.Now)
@@ -140,12 +140,12 @@ func (m *machine) starts(o wire.Order, signer person, now time.Time) bool {
 	o.Schema = wire.SchemaOrderText
 	o.ID = "order"
 	o.Machine = m.ID
-	o.Audience = m.gate.Address.Audience
-	o.Recipient = m.gate.Address.Recipient
+	o.Audience = m.gate.Own.Audience
+	o.Recipient = m.gate.Own.EncryptionKey
 	o.SignedAt = wire.HashedTime{Time: now}
 	o.ExpiresAt = wire.HashedTime{Time: now.Add(time.Hour)}
 	text := must(o.Text())
-	sealed := must(m.gate.Address.Submission(&o, text, must(signer.Sign(text, wire.NamespaceOrder)))).Sealed
+	sealed := must(m.gate.Own.Submission(&o, text, must(signer.Sign(text, wire.NamespaceOrder)))).Sealed
 	_, by, err := m.gate.Admit(o.ID, sealed)
 	if err == nil && signer != job {
 		err = agentorder.CheckAuthor(m.signers, o.Audience, job.key().Fingerprint, o.Release, agentorder.Clocks{Machine: now, Plane: now})

@@ -38,9 +38,9 @@ func TestColleaguesSSHCausesNoTrouble(t *testing.T) { // R2, R50
 	if log := w.sh(h, "root", "journalctl --sync; journalctl -u ssh -o cat"); strings.Count(log, "authenticating user") > 1 {
 		t.Errorf("more than one login has failed: %s", log)
 	}
-	meeting := mo.atTerminal("exec", "web", "--", "id")
-	w.screen(&meeting.screen, "SSH refused your login")
-	w.screen(&meeting.screen, "(dana)")
+	relay := mo.atTerminal("exec", "web", "--", "id")
+	w.screen(&relay.screen, "SSH refused your login")
+	w.screen(&relay.screen, "(dana)")
 	if table := w.must("fleet", "sessions", "web", "--since", "1h"); !regexp.MustCompile(` mo +session .* id\n`).MatchString(table) {
 		t.Errorf("the record lacks the person of the meeting:\n%s", table)
 	}

@@ -115,24 +115,24 @@ func (b devBox) showsSameScreenAsTmux() {
 	b.must("fleet", "kill", "box", "vim")
 }
 
-// crashMeeting ends the meeting without anybody's decision, as five minutes of sleep do.
-func (b devBox) crashMeeting() {
-	meeting := b.waitForSession("the meeting", func(s wire.Session) bool { return s.Order != "" && s.PID != 0 })
-	b.sh(b.h, "dana", fmt.Sprintf("kill -9 $(cat %s/sessions/%s/lock)", dataGlob, meeting.ID))
-	b.nothing(b.h, "dana", fmt.Sprintf("ps -o comm= -p %d", meeting.PID))
+// crashRelay ends the relay without anybody's decision, as five minutes of sleep do.
+func (b devBox) crashRelay() {
+	relay := b.waitForSession("the meeting", func(s wire.Session) bool { return s.Order != "" && s.PID != 0 })
+	b.sh(b.h, "dana", fmt.Sprintf("kill -9 $(cat %s/sessions/%s/lock)", dataGlob, relay.ID))
+	b.nothing(b.h, "dana", fmt.Sprintf("ps -o comm= -p %d", relay.PID))
 }
 
 func (b devBox) expireLogin() {
 	b.sys("sh", "-c", `sed -i 's/\("session_expires": *"\)..../\12001/' "$0"/home/.local/state/fleet/planes/*/plane.json`, b.dir)
 }
 
-func (b devBox) renewsMeetingAndLogin() {
+func (b devBox) renewsRelayAndLogin() {
 	shell := b.typing("exec", "-t", "--via-depot", "box", "--", "sh", "-c", `n=0; while read word; do n=$((n+1)); echo line $n is $word; done`)
 	shell.answers("one", "line 1 is one")
 	server := b.detach("box", "echo page >index.html; exec busybox httpd -f -p 127.0.0.1:8080")
 	forward := b.typing("forward", "--via-depot", "box", "0:8080")
 	forward.shows(" -> box:")
-	b.crashMeeting()
+	b.crashRelay()
 	shell.answers("two", "line 2 is two")
 	address, _, _ := strings.Cut(forward.screen.String(), " -> ")
 	b.poll("the forward", func() error {
@@ -147,19 +147,19 @@ func (b devBox) renewsMeetingAndLogin() {
 
 	b.expireLogin()
 	b.typing("sessions", "--all").ends("attached")
-	b.crashMeeting()
+	b.crashRelay()
 	shell.shows("your login has expired; press Enter to log in again")
 	shell.answers("\nthree", "line 3 is three")
 	shell.leaves()
 
-	b.crashMeeting()
+	b.crashRelay()
 	b.expireLogin()
 	again := b.typing("attach", "--via-depot", "box")
 	again.shows("log in again? [y/N]")
 	again.answers("y", "line 3 is three")
 
 	b.stopPlane()
-	b.crashMeeting()
+	b.crashRelay()
 	again.shows("so fleet cannot ask box to connect to the depot")
 	b.startPlane()
 	again.answers("four", "line 4 is four")

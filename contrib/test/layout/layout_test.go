@@ -196,7 +196,7 @@ var lean = []struct {
 	why     string
 }{
 	{"cmd/fleet", []string{"fmt", "reflect", "net", "crypto", "encoding", "github.com"}, "fleet starts with every call"},
-	{"cmd/agentd", []string{"google.golang.org/grpc", "google.golang.org/protobuf", "github.com/hashicorp/go-plugin", "github.com/minio", module + "agentd/meeting", module + "core/ssh", module + "core/cli", module + "core/workstation"}, "agentd always runs on the machine"},
+	{"cmd/agentd", []string{"google.golang.org/grpc", "google.golang.org/protobuf", "github.com/hashicorp/go-plugin", "github.com/minio", module + "agentd/relay", module + "core/ssh", module + "core/cli", module + "core/workstation"}, "agentd always runs on the machine"},
 	{"cmd/fleet-plugins", []string{module + "core/ssh", module + "core/cli", module + "core/workstation", module + "core/workstation/teamdir", module + "core/client/planeclient"}, "every machine carries the installer's steps, and none needs the workstation's code"},
 	{"cmd/agentd-shim", []string{"google.golang.org/grpc", "google.golang.org/protobuf", "net/http", "crypto/tls"}, "agentd-shim runs for every session"},
 	{"cmd/planed", []string{"google.golang.org/grpc", "github.com/hashicorp/go-plugin", module + "agentd", module + "core/depot"}, "planed has no plugins, and does not know of depots"},

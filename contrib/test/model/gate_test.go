@@ -65,7 +65,7 @@ func (s dyingStore) Steer(ctx context.Context, kind string, session secret.Diges
 // dyingGate is a gate that can simulate a crash of the engine before and after each step. In
 // Erase, the crash can also happen between the changes to the two files.
 type dyingGate struct {
-	gatetoken.Material
+	gatetoken.SharedSetting
 	m    *mortal
 	file string
 }
@@ -74,7 +74,7 @@ func (g dyingGate) Make(version int64) (rotation.Holding, error) {
 	if g.m.dies() {
 		return rotation.Holding{}, errDead
 	}
-	h, err := g.Material.Make(version)
+	h, err := g.SharedSetting.Make(version)
 	if g.m.dies() {
 		return rotation.Holding{}, errDead
 	}
@@ -82,7 +82,7 @@ func (g dyingGate) Make(version int64) (rotation.Holding, error) {
 }
 
 func (g dyingGate) Prove(ctx context.Context, retired int64) error {
-	err := g.Material.Prove(ctx, retired)
+	err := g.SharedSetting.Prove(ctx, retired)
 	if g.m.dies() {
 		return errDead
 	}
@@ -99,7 +99,7 @@ func (g dyingGate) Erase(keep int64) error {
 		}
 		return errDead
 	}
-	err := g.Material.Erase(keep)
+	err := g.SharedSetting.Erase(keep)
 	if g.m.dies() {
 		return errDead
 	}
@@ -114,7 +114,7 @@ func (p *plane) openGate() error {
 	p.gate = gatetoken.New(p.gateFile, "")
 	p.engine = &rotation.Engine{Kind: wire.MaterialGate, Store: dyingStore{p.store, &p.mortal}, Replica: "plane", Flat: gatePolicy.Flat,
 		Log: hclog.NewNullLogger(), Now: time.Now,
-		Material: dyingGate{gatetoken.Material{Gate: p.gate, Store: p.store, Pool: gatetoken.FilePool(p.gateFile + ".pool"), Log: hclog.NewNullLogger(), Present: func(ctx context.Context, v string) (bool, error) {
+		Material: dyingGate{gatetoken.SharedSetting{Gate: p.gate, Store: p.store, Pool: gatetoken.FilePool(p.gateFile + ".pool"), Log: hclog.NewNullLogger(), Present: func(ctx context.Context, v string) (bool, error) {
 			p.mu.Lock()
 			h := p.handler
 			p.mu.Unlock()

@@ -116,7 +116,7 @@ func (a *agent) submit(id string) *job {
 func (a *agent) submitChanged(id string, change func(*wire.Order)) *job {
 	w, t := a.w, a.w.t
 	t.Helper()
-	address, err := order.ParseAddress(strings.TrimSpace(w.must(w.agentd, "id", "--audience", "--data", a.data, "--runtime", a.run)))
+	audienceKey, err := order.ParseAudienceKey(strings.TrimSpace(w.must(w.agentd, "id", "--audience", "--data", a.data, "--runtime", a.run)))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -128,7 +128,7 @@ func (a *agent) submitChanged(id string, change func(*wire.Order)) *job {
 	j := &job{w: w, path: wire.PathOrders + "/" + machine + "/" + id, file: w.root + "/" + a.name + "/" + id}
 	// The command also ends when FILE.ran is removed, so that it does not outlive a failed test.
 	const script = `echo run >>"$0.ran"; while [ -e "$0.ran" ] && [ ! -e "$0.end" ]; do sleep 0.05; done; exit 3`
-	o := &wire.Order{Schema: wire.SchemaOrderText, ID: id, Machine: machine, Audience: address.Audience, Recipient: address.Recipient,
+	o := &wire.Order{Schema: wire.SchemaOrderText, ID: id, Machine: machine, Audience: audienceKey.Audience, Recipient: audienceKey.EncryptionKey,
 		Argv:     []wire.Exact{"sh", "-c", script, wire.Exact(j.file)},
 		TimeoutS: int64(patience.Seconds()), SignedAt: wire.HashedTime{Time: time.Now()}, ExpiresAt: wire.HashedTime{Time: time.Now().Add(time.Hour)}}
 	change(o)
@@ -140,7 +140,7 @@ func (a *agent) submitChanged(id string, change func(*wire.Order)) *job {
 	if err != nil {
 		t.Fatal(err)
 	}
-	s, err := address.Submission(o, text, signature)
+	s, err := audienceKey.Submission(o, text, signature)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -41,7 +41,7 @@ var (
 	Second = All[1]
 	// Third adds batches, teams, depots, admission files, bundles, limited keys, short checks and the guard.
 	Third = All[2]
-	// Fourth adds chains of lists, shelves with releases and records, images, invitations, meetings and orders with phases.
+	// Fourth adds chains of lists, shelves with releases and records, images, invitations, relays and orders with phases.
 	Fourth = All[3]
 	// Fifth adds a team's directory in the depot, rings and server backups.
 	Fifth = All[4]

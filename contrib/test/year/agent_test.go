@@ -184,7 +184,7 @@ func (b *boot) runCheck(v release.Version) health.Outcome {
 	switch {
 	case err != nil:
 		return health.CannotStart(err)
-	case order.CheckAuthor(b.readableSigners, b.runner.Gate.Address.Audience, stored.Author(), &v.ReleaseMark, now) != nil:
+	case order.CheckAuthor(b.readableSigners, b.runner.Gate.Own.Audience, stored.Author(), &v.ReleaseMark, now) != nil:
 		return health.Outcome{State: wire.HealthStopped}
 	case b.program(v.Name).crashed:
 		return health.Outcome{State: wire.HealthCritical}

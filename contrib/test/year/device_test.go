@@ -151,7 +151,7 @@ func (d *device) join(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	keys, err := agent.OwnKeys(d.data, order.Address{Audience: agent.OrderAudience(d.data), Recipient: recipient})
+	keys, err := agent.OwnKeys(d.data, order.AudienceKey{Audience: agent.OrderAudience(d.data), EncryptionKey: recipient})
 	if err != nil {
 		return err
 	}
@@ -162,7 +162,7 @@ func (d *device) join(ctx context.Context) error {
 	defer client.Close()
 	var granted *wire.Credential
 	if d.admission != nil {
-		granted, err = d.useAdmission(ctx, client, enroll.Request{Installation: installation, Address: keys.Address, SigningKey: keys.Signing})
+		granted, err = d.useAdmission(ctx, client, enroll.Request{Installation: installation, AudienceKey: keys.AudienceKey, SigningKey: keys.Signing})
 	} else {
 		granted, err = d.askForApproval(ctx, client, join.Request{Installation: installation.Digest(), Keys: keys, Serial: d.serial})
 	}
@@ -192,7 +192,7 @@ func (d *device) takeFirstSigners(list signers.Change) error {
 
 func (d *device) useAdmission(ctx context.Context, client *plane.Client, request enroll.Request) (*wire.Credential, error) {
 	if !d.admission.OneTime.Empty() { // only a team's admission has these keys
-		if _, err := agent.AdoptOneTime(d.data, d.admission, request.Address); err != nil {
+		if _, err := agent.AdoptOneTime(d.data, d.admission, request.AudienceKey); err != nil {
 			return nil, err
 		}
 	}

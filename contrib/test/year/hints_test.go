@@ -111,8 +111,8 @@ func (s *sitting) seeTo(item advice.Item) bool {
 
 // look runs a command that only shows more, the first time that the year has such a problem.
 func (s *sitting) look(item advice.Item, step remedy.Step) {
-	needsMeeting := strings.HasPrefix(step.Command, "fleet checks") || strings.HasPrefix(step.Command, "fleet shell")
-	if step.Command == "" || step.Who != "" || needsMeeting || s.counts["hint: "+item.Kind] > 0 {
+	needsRelay := strings.HasPrefix(step.Command, "fleet checks") || strings.HasPrefix(step.Command, "fleet shell")
+	if step.Command == "" || step.Who != "" || needsRelay || s.counts["hint: "+item.Kind] > 0 {
 		return
 	}
 	if exit := s.run(s.person, step.Command).exit; exit == fault.Usage || exit == fault.NotFound {

@@ -62,9 +62,9 @@ func (b *boot) Start(ctx context.Context, o *wire.Order, id string, begin func()
 		return agent.NotReserved(err)
 	}
 	defer b.releases.Started(o.Release.Name)
-	var check *release.Check
+	var check *release.HealthScript
 	if o.Phases != nil {
-		check = &release.Check{Script: o.Phases.Verify.Content, Argv: []wire.Exact{o.Phases.Verify.Name},
+		check = &release.HealthScript{Script: o.Phases.Verify.Content, Argv: []wire.Exact{o.Phases.Verify.Name},
 			Env: map[string]wire.Exact{wire.AuthorVariable: wire.Exact(author)}}
 	}
 	if err := b.releases.Record(o.Release.Name, check); err != nil {

@@ -88,8 +88,8 @@ func cmdAddress(ts *testscript.TestScript, neg bool, args []string) {
 			if err != nil {
 				return err
 			}
-			address := order.Address{Audience: secret.Of(name).Digest().Hex(), Recipient: key.Recipient()}
-			if err := state.Machines().KeepAddress(p.machines[name].id, localstate.Address{Name: name, Value: address.String()}); err != nil {
+			audienceKey := order.AudienceKey{Audience: secret.Of(name).Digest().Hex(), EncryptionKey: key.Recipient()}
+			if err := state.Machines().KeepAudienceKey(p.machines[name].id, localstate.AudienceKey{Name: name, Value: audienceKey.String()}); err != nil {
 				return err
 			}
 		}

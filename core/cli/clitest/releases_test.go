@@ -31,10 +31,10 @@ import (
 
 // kiosk has what a machine needs to read the orders of releases, and to sign their results. It runs nothing.
 type kiosk struct {
-	address  order.Address
-	orderKey *order.Key
-	signing  *machinekey.Key
-	releases []wire.MachineRelease
+	audienceKey order.AudienceKey
+	orderKey    *order.Key
+	signing     *machinekey.Key
+	releases    []wire.MachineRelease
 }
 
 // startDepot starts depotd, and returns the arguments with which fleet chooses it.
@@ -112,13 +112,13 @@ func (p *plane) addKiosk(ctx context.Context, getenv func(string) string, name s
 	if k.signing, err = machinekey.Derive(secret.New(""), name); err != nil {
 		return err
 	}
-	k.address = order.Address{Audience: secret.Of(name).Digest().Hex(), Recipient: k.orderKey.Recipient()}
+	k.audienceKey = order.AudienceKey{Audience: secret.Of(name).Digest().Hex(), EncryptionKey: k.orderKey.Recipient()}
 	p.machines[name].kiosk = k
 	state, err := localstate.DirsOf(getenv).OpenPlane(p.url)
 	if err != nil {
 		return err
 	}
-	return errors.Join(state.Machines().KeepAddress(id, localstate.Address{Name: name, Value: k.address.String()}), state.Machines().KeepKey(id, k.signing.Public()),
+	return errors.Join(state.Machines().KeepAudienceKey(id, localstate.AudienceKey{Name: name, Value: k.audienceKey.String()}), state.Machines().KeepKey(id, k.signing.Public()),
 		p.check(ctx, name, k.checkBody()))
 }
 
@@ -230,7 +230,7 @@ func (k *kiosk) open(sealed []byte) (*wire.Order, order.Ticket, error) {
 	if err != nil || o.Release == nil {
 		return nil, order.Ticket{}, fmt.Errorf("want the order of a release, got %s: %w", text, err)
 	}
-	ticket, err := k.address.Ticket(o, content)
+	ticket, err := k.audienceKey.Ticket(o, content)
 	return o, ticket, err
 }
 

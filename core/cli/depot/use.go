@@ -22,7 +22,7 @@ import (
 type useOptions struct {
 	url, pin, signKey string
 	endpoint, region  string
-	forMeetings       bool
+	forRelays         bool
 }
 
 func useCommand(b installenv.Build) *command.Command {
@@ -50,7 +50,7 @@ differ.`,
 			command.String(&opts.pin, "pin", "", "accept only the certificate with this `PIN`, which fleet depot serve prints"),
 			command.String(&opts.endpoint, "endpoint", "", "the https:// `URL` of the S3 server (default: AWS_ENDPOINT_URL, the profile's endpoint, or AWS)"),
 			command.String(&opts.region, "region", "", "the bucket's `REGION` (default: AWS_REGION, the profile's region, or us-east-1)"),
-			command.Bool(&opts.forMeetings, "for-meetings", "on this workstation, use this built-in depot only for relayed connections, alongside a bucket"),
+			command.Bool(&opts.forRelays, "for-meetings", "on this workstation, use this built-in depot only for relayed connections, alongside a bucket"),
 			command.String(&opts.signKey, "sign-key", "", "sign with the SSH key in `FILE` instead of your login key"),
 		),
 		Run: factory.Run(installenv.With(b, opts.run)),
@@ -107,8 +107,8 @@ func (opts *useOptions) run(ctx context.Context, e *installenv.Env, c *factory.C
 	}
 	key := factory.SigningKey(e.Call, plane, opts.signKey)
 	defer key.Close()
-	if opts.forMeetings {
-		return useForMeetings(ctx, c, place, key)
+	if opts.forRelays {
+		return useForRelays(ctx, c, place, key)
 	}
 	d, err := c.Factory.DepotAt(place)
 	if err != nil {
@@ -137,14 +137,14 @@ func choose(c *factory.Call, plane *localstate.Plane, place depot.Location) erro
 	return plane.Changes().Note(localstate.DepotChange)
 }
 
-func useForMeetings(ctx context.Context, c *factory.Call, place depot.Location, key batch.Key) error {
+func useForRelays(ctx context.Context, c *factory.Call, place depot.Location, key batch.Key) error {
 	if place.Bucket != "" {
 		return fault.Usagef("--for-meetings needs a built-in depot, because a bucket cannot relay live connections")
 	}
-	if _, err := batch.ReserveMeetings(ctx, batchcmd.Printer(c.Call), c.Factory.DepotClient(place), key, time.Now().Add(2*time.Hour)); err != nil {
+	if _, err := batch.ReserveRelays(ctx, batchcmd.Printer(c.Call), c.Factory.DepotClient(place), key, time.Now().Add(2*time.Hour)); err != nil {
 		return err
 	}
-	if err := c.Factory.Dirs.KeepMeetingDepot(&place); err != nil {
+	if err := c.Factory.Dirs.KeepRelayDepot(&place); err != nil {
 		return err
 	}
 	return printDepot(c, depotDoc{Location: place})

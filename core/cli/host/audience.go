@@ -42,7 +42,7 @@ func runAudience(ctx context.Context, e *installenv.Env, c *factory.Call) error 
 		return err
 	}
 	value := strings.TrimSpace(c.Arg(1))
-	a, err := order.ParseAddress(value)
+	a, err := order.ParseAudienceKey(value)
 	if err != nil && !order.IsAnnouncement(value) {
 		return fault.Usagef("cannot use ADDRESS: %s", err)
 	}
@@ -55,7 +55,7 @@ func runAudience(ctx context.Context, e *installenv.Env, c *factory.Call) error 
 		return err
 	}
 	if order.IsAnnouncement(value) {
-		a, err = renewedAddress(p, m, value)
+		a, err = renewedAudienceKey(p, m, value)
 	} else {
 		err = p.Machines().ForgetKey(m.ID) // the machine may have a new key, or an older agent
 	}
@@ -64,27 +64,27 @@ func runAudience(ctx context.Context, e *installenv.Env, c *factory.Call) error 
 	}
 	name := m.Name
 	if p.Team().Mode().HasChain() && c.Arg(0) != m.Name { // the user typed an ID, so do not sign the plane's name for the team
-		known, err := p.Machines().Address(m.ID)
+		known, err := p.Machines().AudienceKey(m.ID)
 		if err != nil {
 			return err
 		}
 		name = known.Name
 	}
-	if err := p.Machines().KeepAddress(m.ID, localstate.Address{Name: name, Value: a.String()}); err != nil {
+	if err := p.Machines().KeepAudienceKey(m.ID, localstate.AudienceKey{Name: name, Value: a.String()}); err != nil {
 		return err
 	}
 	_, err = c.Stdout.Printf("%s  %s  accepts orders at this address\n", m.ID, m.Name)
 	return err
 }
 
-// renewedAddress verifies a machine's announcement of a new encryption key, using the old order.Address and the signing
+// renewedAudienceKey verifies a machine's announcement of a new encryption key, using the old order.AudienceKey and the signing
 // key that this workstation has for the machine.
-func renewedAddress(p *localstate.Plane, m wire.Machine, announcement string) (order.Address, error) {
-	known, err := p.Machines().Address(m.ID)
+func renewedAudienceKey(p *localstate.Plane, m wire.Machine, announcement string) (order.AudienceKey, error) {
+	known, err := p.Machines().AudienceKey(m.ID)
 	if err != nil {
-		return order.Address{}, err
+		return order.AudienceKey{}, err
 	}
-	old, err := order.ParseAddress(known.Value)
+	old, err := order.ParseAudienceKey(known.Value)
 	if err != nil {
 		return old, fault.New(fault.Refused, "no_address", "cannot verify ADDRESS: this workstation does not have the machine's previous encryption key").
 			WithHint("run the command on a workstation that has sent orders to the machine, or use the output of agentd id --audience")

@@ -311,7 +311,7 @@ func (opts *admitOptions) store(p *localstate.Plane, file *join.Admission, opene
 		return err
 	}
 	// Store the name locally, so that the plane cannot swap two machines' names unnoticed (R37).
-	if err := p.Machines().KeepAddress(file.Machine, localstate.Address{Name: file.Name}); err != nil {
+	if err := p.Machines().KeepAudienceKey(file.Machine, localstate.AudienceKey{Name: file.Name}); err != nil {
 		return err
 	}
 	if err := addOneTimeKeys(p, file); err != nil {
@@ -356,7 +356,7 @@ func loginPublicKey(p *localstate.Plane) (string, error) {
 // refuseKnown returns an error if the plane gave a new machine an ID that is malformed, or that this workstation
 // already knows. Accepting it would let the plane redirect an existing machine's orders to the new one (R37).
 func refuseKnown(p *localstate.Plane, machine string) error {
-	address, err := p.Machines().Address(machine)
+	audienceKey, err := p.Machines().AudienceKey(machine)
 	if err != nil {
 		return err
 	}
@@ -365,7 +365,7 @@ func refuseKnown(p *localstate.Plane, machine string) error {
 		return err
 	}
 	linked := slices.ContainsFunc(links, func(l localstate.Link) bool { return l.Machine == machine })
-	if wire.IsMachineID(machine) && address == (localstate.Address{}) && !linked {
+	if wire.IsMachineID(machine) && audienceKey == (localstate.AudienceKey{}) && !linked {
 		return nil
 	}
 	return fault.New(fault.Refused, "machine_known", "the plane gave the new machine the ID %q, which is malformed or belongs to another machine", machine)

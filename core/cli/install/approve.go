@@ -148,7 +148,7 @@ func (opts *approveOptions) approveCode(ctx context.Context, plane keyring.Admit
 		if err == nil && n.name != "" && refuseKnown(p, did.Machine) == nil {
 			err = p.Changes().NoteName(did.Machine, n.name)
 		}
-		shared.keepAddress(c, p, did.Machine, n.name)
+		shared.keepAudienceKey(c, p, did.Machine, n.name)
 		err = cmp.Or(err, p.Admissions().EndApproval(code.Short))
 		// If no name was given, the machine will suggest its host name in its first check-in.
 		m := wire.Machine{ID: did.Machine, Name: cmp.Or(did.Name, waits.Report.Host), Owner: did.Owner}

@@ -306,7 +306,7 @@ func (a *approval) admit(ctx context.Context, one choice) (string, error) {
 		err = p.Machines().KeepKey(answer.Machine, one.Signing)
 	}
 	if err == nil { // store the key last: without its labels, the machine must get no orders
-		err = p.Machines().KeepAddress(answer.Machine, localstate.Address{Name: one.name, Value: one.Address.String()})
+		err = p.Machines().KeepAudienceKey(answer.Machine, localstate.AudienceKey{Name: one.name, Value: one.AudienceKey.String()})
 	}
 	if err != nil {
 		return "", fault.Of(err).WithHint("the machine was admitted; rerun the command once this workstation can save the result")
@@ -327,8 +327,8 @@ func checkAdmitted(p *localstate.Plane, one choice, answer wire.AdmitAnswer) err
 		return fault.New(fault.Refused, wire.CodeConflict, "this installation is already registered at the plane as %q", answer.Machine).
 			WithHint("either a colleague just approved it, or the image was copied from a machine that had already booted")
 	}
-	if known, err := p.Machines().Address(answer.Machine); err == nil && one.begun != nil && known.Value == one.Address.String() {
-		return p.Changes().Note(localstate.TeamChange{Kind: localstate.ChangeAddress, Subject: answer.Machine})
+	if known, err := p.Machines().AudienceKey(answer.Machine); err == nil && one.begun != nil && known.Value == one.AudienceKey.String() {
+		return p.Changes().Note(localstate.TeamChange{Kind: localstate.ChangeAudienceKey, Subject: answer.Machine})
 	}
 	return refuseKnown(p, answer.Machine)
 }

@@ -13,7 +13,7 @@ import (
 // exchange holds the keys that the user and the machine exchange through the plane, protected by the secret part of a
 // long code (R7). It is zero for a short code.
 type exchange struct {
-	address      order.Address
+	audienceKey  order.AudienceKey
 	sealedSigner []byte // the login key, for the machine
 }
 
@@ -23,10 +23,10 @@ func openExchange(p *localstate.Plane, code join.Code, waits wire.Enrollment) (x
 	if !code.IsLong() {
 		return x, nil
 	}
-	if len(waits.SealedAddress) == 0 {
+	if len(waits.SealedAudienceKey) == 0 {
 		return x, longCodeUnsupported(code)
 	}
-	x.address, err = code.OpenAddress(waits.SealedAddress)
+	x.audienceKey, err = code.OpenAudienceKey(waits.SealedAudienceKey)
 	if err != nil {
 		return x, fault.New(fault.Refused, "code_mismatch", "the characters after %s do not match the machine that is waiting with this code", wire.ShowCode(code.Short)).
 			WithHint("compare the whole code with the machine's screen; if it matches, the plane tampered with the request")
@@ -50,7 +50,7 @@ func (x exchange) begin(p *localstate.Plane, code join.Code, name string) error 
 	if x.sealedSigner == nil {
 		return nil
 	}
-	return p.Admissions().BeginApproval(code.Short, localstate.Approval{Name: name, Address: x.address.String()})
+	return p.Admissions().BeginApproval(code.Short, localstate.Approval{Name: name, AudienceKey: x.audienceKey.String()})
 }
 
 // withBegunApproval adds a hint if a code is no longer waiting because its approval was interrupted. The machine's ID
@@ -58,28 +58,28 @@ func (x exchange) begin(p *localstate.Plane, code join.Code, name string) error 
 func withBegunApproval(p *localstate.Plane, code join.Code, err error) error {
 	all, _ := p.Admissions().BegunApprovals() // they only improve the hint
 	begun := all[code.Short]
-	if begun.Address == "" || fault.Of(err).Exit != fault.NotFound {
+	if begun.AudienceKey == "" || fault.Of(err).Exit != fault.NotFound {
 		return err
 	}
-	return fault.Of(err).WithHint("an approval of this code was interrupted; if fleet ls shows the machine, run: %s", command.Quote("fleet", "host", "audience", begun.Name, begun.Address))
+	return fault.Of(err).WithHint("an approval of this code was interrupted; if fleet ls shows the machine, run: %s", command.Quote("fleet", "host", "audience", begun.Name, begun.AudienceKey))
 }
 
-// keepAddress stores the approved machine's encryption key, or prints the command that does so. "name" is the name that
+// keepAudienceKey stores the approved machine's encryption key, or prints the command that does so. "name" is the name that
 // the user gave, or "".
-func (x exchange) keepAddress(c *command.Call, p *localstate.Plane, machine, name string) {
+func (x exchange) keepAudienceKey(c *command.Call, p *localstate.Plane, machine, name string) {
 	if x.sealedSigner == nil {
 		return
 	}
-	address := localstate.Address{Name: name, Value: x.address.String()}
-	known, err := p.Machines().Address(machine)
-	if err == nil && known.Value != address.Value { // the same installation can be approved twice
+	audienceKey := localstate.AudienceKey{Name: name, Value: x.audienceKey.String()}
+	known, err := p.Machines().AudienceKey(machine)
+	if err == nil && known.Value != audienceKey.Value { // the same installation can be approved twice
 		err = refuseKnown(p, machine)
 	}
 	if err == nil {
-		err = p.Machines().KeepAddress(machine, address)
+		err = p.Machines().KeepAudienceKey(machine, audienceKey)
 	}
 	if err != nil {
 		c.Notef("cannot store the machine's encryption key: %s", err)
-		c.Notef("if %s is the right machine, run: fleet host audience %[1]s %s", command.Quote(machine), address.Value)
+		c.Notef("if %s is the right machine, run: fleet host audience %[1]s %s", command.Quote(machine), audienceKey.Value)
 	}
 }

@@ -21,21 +21,21 @@ func (p *joinPlane) waits() join.Code {
 	p.t.Helper()
 	code := join.NewCode()
 	code.Short = "ABCDEFGH"
-	address, err := order.ParseAddress(knownAddress)
+	audienceKey, err := order.ParseAudienceKey(knownAddress)
 	if err != nil {
 		p.t.Fatal(err)
 	}
-	sealed, err := code.SealAddress(address)
+	sealed, err := code.SealAudienceKey(audienceKey)
 	if err != nil {
 		p.t.Fatal(err)
 	}
-	p.answer("POST "+wire.PathEnrollmentLook, http.StatusOK, wire.Enrollment{Schema: wire.SchemaEnrollment, Code: "ABCD-EFGH", SealedAddress: sealed})
+	p.answer("POST "+wire.PathEnrollmentLook, http.StatusOK, wire.Enrollment{Schema: wire.SchemaEnrollment, Code: "ABCD-EFGH", SealedAudienceKey: sealed})
 	return code
 }
 
 func (p *joinPlane) wantAddress(machine, want string) {
 	p.t.Helper()
-	got, err := p.state.Machines().Address(machine)
+	got, err := p.state.Machines().AudienceKey(machine)
 	if err != nil || got.Value != want {
 		p.t.Errorf("the stored address is %q, %v; want %q", got.Value, err, want)
 	}
@@ -59,7 +59,7 @@ func TestApproveKeepsSecretPartFromPlane(t *testing.T) { // R7
 func TestApproveReplacesNoKnownAddress(t *testing.T) { // R37
 	p := newJoinPlane(t)
 	vault := wire.NewMachineID()
-	if err := p.state.Machines().KeepAddress(vault, localstate.Address{Value: "the address of the vault"}); err != nil {
+	if err := p.state.Machines().KeepAudienceKey(vault, localstate.AudienceKey{Value: "the address of the vault"}); err != nil {
 		t.Fatal(err)
 	}
 	p.answer("POST "+wire.PathEnrollmentApprove, http.StatusOK, wire.Enrolled{Schema: wire.SchemaEnrolled, Status: wire.AdmitNew, Machine: vault})

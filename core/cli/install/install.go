@@ -31,7 +31,7 @@ type installOptions struct {
 	signersFile    string
 	signKey        string
 	listen         string
-	meetings       string
+	relays         string
 	replace        bool
 	sudo           bool
 	yes            bool
@@ -82,7 +82,7 @@ fleet help hosts explains --hosts, --sudo, --signers, --proxy and --listen.`,
 				command.String(&opts.signersFile, "signers", "", "`FILE` with the public keys whose signatures the machine accepts"),
 				command.String(&opts.signKey, "sign-key", "", "sign an agent with plugins with the key in `FILE` (default: your login key)"),
 				command.String(&opts.listen, "listen", "", "also serve the agent's API at the loopback address `ADDR`, such as 127.0.0.1:7750; use off to disable it"),
-				command.String(&opts.meetings, "meetings", "", "turn relayed connections through the depot `on|off` (default: unchanged; on for a new install)"),
+				command.String(&opts.relays, "meetings", "", "turn relayed connections through the depot `on|off` (default: unchanged; on for a new install)"),
 				command.Bool(&opts.replace, "replace", "move the machine from another plane to this one; after a reinstall, delete the old machine with the same name"),
 				command.Bool(&opts.yes, "yes", "do not prompt; replace a machine only with --replace; allow sending your sudo password to the hosts"),
 			},
@@ -128,15 +128,15 @@ func (opts *installOptions) run(ctx context.Context, e *installenv.Env, c *facto
 // request translates the options for the installer. It reads the files that they name.
 func (opts *installOptions) request(c *command.Call) (install.Options, error) {
 	o := install.Options{
-		Host:     opts.host,
-		SSH:      opts.destination.Ssh.Absolute(),
-		Name:     opts.identity.name,
-		Scope:    opts.scope,
-		Manager:  opts.serviceManager,
-		Listen:   opts.listen,
-		Replace:  opts.replace,
-		Sudo:     opts.sudo,
-		Meetings: opts.meetings,
+		Host:    opts.host,
+		SSH:     opts.destination.Ssh.Absolute(),
+		Name:    opts.identity.name,
+		Scope:   opts.scope,
+		Manager: opts.serviceManager,
+		Listen:  opts.listen,
+		Replace: opts.replace,
+		Sudo:    opts.sudo,
+		Relays:  opts.relays,
 	}
 	var err error
 	if o.Confirm, err = opts.destination.Confirmation(c); err != nil {
@@ -168,7 +168,7 @@ func (opts *installOptions) check(c *command.Call) error {
 	if err := checkNaming(name, nil); err != nil {
 		return fault.Usagef("--name: %w", err)
 	}
-	if opts.meetings != "" && opts.meetings != "on" && opts.meetings != "off" {
+	if opts.relays != "" && opts.relays != "on" && opts.relays != "off" {
 		return fault.Usagef("--meetings must be on or off")
 	}
 	if opts.listen != "" && opts.listen != "off" {

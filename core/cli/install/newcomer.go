@@ -99,7 +99,7 @@ func isSetting(key string) bool {
 // inheritedLabels returns the labels that a replacement takes over from the old machine, omitting those about the old
 // hardware. The user will sign them, so in a team they come from the signed entry and never from the plane (R48).
 func inheritedLabels(p *localstate.Plane, old wire.Machine, name string, notef func(string, ...any)) (map[string]string, error) {
-	known, err := p.Machines().Address(old.ID)
+	known, err := p.Machines().AudienceKey(old.ID)
 	if err != nil {
 		return nil, err
 	}
@@ -176,13 +176,13 @@ func (n newcomer) takePlace(ctx context.Context, plane keyring.Admitter, admit f
 
 // noteLimitedKeys names the keys that --on has limited to the old machine. Their rights do not move to the new one.
 func (n newcomer) noteLimitedKeys(plane keyring.Admitter) {
-	address, err := plane.Plane.Machines().Address(n.old)
-	if err != nil || address.Value == "" || plane.Plane.Team() == nil {
+	audienceKey, err := plane.Plane.Machines().AudienceKey(n.old)
+	if err != nil || audienceKey.Value == "" || plane.Plane.Team() == nil {
 		return
 	}
 	var people []string
 	for _, key := range plane.Plane.Team().List.Keys() {
-		if key.Limits != nil && len(key.Limits.On) > 0 && key.CountsOn(address.Value) {
+		if key.Limits != nil && len(key.Limits.On) > 0 && key.CountsOn(audienceKey.Value) {
 			people = append(people, key.Comment)
 		}
 	}

@@ -67,7 +67,7 @@ func (l *labelling) noteOpenOrders(ctx context.Context, c *command.Call, machine
 	var claimed, held, unaffected []string
 	classify := func(o wire.OrderRecord, _ int) error {
 		switch isRelease := o.Release != nil; {
-		case !labelled[o.Machine], o.Meeting:
+		case !labelled[o.Machine], o.Relay:
 		case o.State != wire.OrderWaiting:
 			if isRelease || restricts {
 				claimed = append(claimed, phrase.OrderName(o))

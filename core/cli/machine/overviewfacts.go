@@ -202,8 +202,8 @@ func (s *survey) readDepot(ctx context.Context) {
 	defer cancel()
 	place, _ := s.call.Factory.DepotPlace() // a command that needs the depot reports bad settings
 	s.HasDepot = place != nil
-	meetings, _ := s.call.Factory.MeetingDepot()
-	s.CanMeet = meetings != nil
+	relays, _ := s.call.Factory.RelayDepot()
+	s.CanRelay = relays != nil
 	s.Usage = s.call.Factory.DepotUsage(ctx)
 	s.lacksUsage = s.HasDepot && place.Bucket == "" && s.Usage == nil
 }

@@ -62,15 +62,15 @@ func runShow(ctx context.Context, c *factory.Call, opts showOptions) error {
 	if err != nil {
 		return err
 	}
-	meetings := latestMeetings(ctx, batch.NewResults(p, client), m)
-	if c.WantsJSON() && len(meetings) > 0 {
+	relays := latestRelays(ctx, batch.NewResults(p, client), m)
+	if c.WantsJSON() && len(relays) > 0 {
 		m.Schema = wire.SchemaMachine
-		return c.Print(phrase.About(m.ID, m.Name, metMachine{m, meetings}))
+		return c.Print(phrase.About(m.ID, m.Name, metMachine{m, relays}))
 	}
 	if err := printMachine(c, m); err != nil {
 		return err
 	}
-	for _, o := range meetings {
+	for _, o := range relays {
 		end := "still open"
 		if o.EndedAt != nil {
 			end = "until " + o.EndedAt.Local().Format(time.DateTime)
@@ -83,20 +83,20 @@ func runShow(ctx context.Context, c *factory.Call, opts showOptions) error {
 // metMachine is the document of a machine that somebody has met.
 type metMachine struct {
 	wire.Machine
-	Meetings []wire.OrderRecord `json:"meetings"`
+	Relays []wire.OrderRecord `json:"meetings"`
 }
 
-// shownMeetings is how many meetings fleet show lists, besides the open ones.
-const shownMeetings = 5
+// shownRelays is how many relays fleet show lists, besides the open ones.
+const shownRelays = 5
 
-// latestMeetings returns the open and the latest meetings that the person may see.
-func latestMeetings(ctx context.Context, results batch.Results, m wire.Machine) (latest []wire.OrderRecord) {
-	if !slices.Contains(m.Agent.Answers, wire.FeatureMeetings) {
+// latestRelays returns the open and the latest relays that the person may see.
+func latestRelays(ctx context.Context, results batch.Results, m wire.Machine) (latest []wire.OrderRecord) {
+	if !slices.Contains(m.Agent.Answers, wire.FeatureRelays) {
 		return nil
 	}
-	all, _ := results.Orders(ctx, wire.OrderFilter{Machine: m.ID, Meetings: true}) // a token may not read orders
+	all, _ := results.Orders(ctx, wire.OrderFilter{Machine: m.ID, Relays: true}) // a token may not read orders
 	for _, o := range all {
-		if o.StartedAt != nil && (o.EndedAt == nil || len(latest) < shownMeetings) {
+		if o.StartedAt != nil && (o.EndedAt == nil || len(latest) < shownRelays) {
 			latest = append(latest, o)
 		}
 	}

@@ -94,12 +94,12 @@ func runMux(ctx context.Context, b installenv.Build, c *factory.Call, shared str
 			}
 			return e.connectRoute(ctx, route, note, output)
 		},
-		Meet: func(ctx context.Context, pass *wire.MeetingPass) (*ssh.Conn, error) {
-			conn, err := ssh.DialMeeting(ctx, pass, joinAtDepot)
+		OpenRelay: func(ctx context.Context, pass *wire.RelayPass) (*ssh.Conn, error) {
+			conn, err := ssh.DialRelay(ctx, pass, joinAtDepot)
 			return conn, localstate.DepotFault(err)
 		},
 		Trusted: e.stillTrusted, Outcome: attempts.record, Build: programBuild(b),
-		Matched: func(h mux.Hello, id wire.Identity) { e.recordAddress(h.Plane, h.Machine, id) },
+		Matched: func(h mux.Hello, id wire.Identity) { e.recordAudienceKey(h.Plane, h.Machine, id) },
 		Status:  wire.Mux{PID: os.Getpid(), Version: b.Version, Socket: path, Since: wire.TimeOf(time.Now().UTC())},
 	}
 	if shared == "" {
@@ -259,14 +259,14 @@ func (e *muxEnv) linksOf(plane string) (*localstate.Plane, error) {
 	return first.(*localstate.Plane), nil
 }
 
-// recordAddress stores a machine's encryption key and signing key. The caller must have verified the machine's identity
+// recordAudienceKey stores a machine's encryption key and signing key. The caller must have verified the machine's identity
 // (R5).
-func (e *muxEnv) recordAddress(plane, machine string, id wire.Identity) {
+func (e *muxEnv) recordAudienceKey(plane, machine string, id wire.Identity) {
 	p, err := e.Dirs.OpenPlane(plane)
 	if err != nil {
 		return
 	}
-	if _, err := p.Machines().LearnAddress(machine, id); err != nil {
+	if _, err := p.Machines().LearnAudienceKey(machine, id); err != nil {
 		e.Notef("cannot record the machine's encryption key: %v", err)
 	}
 }

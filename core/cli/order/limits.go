@@ -37,8 +37,8 @@ func checkOwnLimits(c *factory.Call, client *batchcmd.Client, job batch.Job) err
 		return nil
 	}
 	mayCount := func(m lookup.Machine) bool {
-		address, _ := p.Machines().Address(m.ID) // the submission reports a missing address
-		return address.Value == "" || key.CountsOn(address.Value)
+		audienceKey, _ := p.Machines().AudienceKey(m.ID) // the submission reports a missing address
+		return audienceKey.Value == "" || key.CountsOn(audienceKey.Value)
 	}
 	allowed := remedy.Look("your key allows " + signerfile.DescribeWork(key.Signer))
 	err = order.WithinLimits(key.Signer, job.Sample(time.Now()))

@@ -299,7 +299,7 @@ func orderGrid(list []wire.OrderRecord, now time.Time) *termtable.Grid {
 	g := &termtable.Grid{Head: []string{"ORDER", "MACHINE", "STATE", "EXIT", "AGE", "BY", "COMMAND"}, Flex: []int{1, 2, 5, 6}}
 	for _, o := range list {
 		exit := "-"
-		if o.Exit != nil && !o.Meeting { // a meeting's exit code is not that of the person's commands
+		if o.Exit != nil && !o.Relay { // a relay's exit code is not that of the person's commands
 			exit = fmt.Sprint(*o.Exit)
 		}
 		text := printable.Fit(workOf(o), 60)
@@ -311,7 +311,7 @@ func orderGrid(list []wire.OrderRecord, now time.Time) *termtable.Grid {
 
 func orderShade(o wire.OrderRecord) termtable.Shade {
 	switch {
-	case o.Meeting && o.State == wire.OrderDone:
+	case o.Relay && o.State == wire.OrderDone:
 		return termtable.Plain
 	case o.Silent || o.State == wire.OrderCancelled:
 		return termtable.Warning

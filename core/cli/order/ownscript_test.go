@@ -28,7 +28,7 @@ func TestListNamesFetchesAndConnections(t *testing.T) {
 		"true":                          {Kind: wire.KindRun, Argv: []wire.Exact{"true"}},
 		"(fetch /srv/a)":                {Kind: wire.KindRun, Argv: []wire.Exact{"true"}, Fetch: paths},
 		"dump (fetch /srv/a)":           {Kind: wire.KindRun, Argv: []wire.Exact{"dump"}, Fetch: paths},
-		"(connection, such as a shell)": {Kind: wire.KindMeeting, Meeting: true, Exit: new(143)},
+		"(connection, such as a shell)": {Kind: wire.KindRelay, Relay: true, Exit: new(143)},
 	} {
 		if row := fmt.Sprint(orderGrid([]wire.OrderRecord{o}, o.SubmittedAt.Time)); !strings.Contains(row, "{"+want) || strings.Contains(row, "143") {
 			t.Errorf("want %s: %s", want, row)

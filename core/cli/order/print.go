@@ -105,7 +105,7 @@ func titledCommand(title string, argv []wire.Exact) string {
 func workOf(o wire.OrderRecord) string {
 	fetch := "(fetch " + commandLine(o.Fetch) + ")"
 	switch {
-	case o.Meeting && len(o.Argv) == 0:
+	case o.Relay && len(o.Argv) == 0:
 		return "(connection, such as a shell)"
 	case o.Kind != "" && (o.Kind != wire.KindRun || len(o.Argv) == 0):
 		return titledCommand(o.Title(), o.Argv)

@@ -155,13 +155,13 @@ func (w *orderWorld) know(machine string, value, version string) {
 	w.t.Helper()
 	id := wire.Identity{Version: version}
 	id.OrderAudience, id.OrderRecipient, _ = strings.Cut(value, ".")
-	if _, err := w.plane.Machines().LearnAddress(machine, id); err != nil {
+	if _, err := w.plane.Machines().LearnAudienceKey(machine, id); err != nil {
 		w.t.Fatal(err)
 	}
 }
 
 func (w *orderWorld) address() string {
-	return order.Address{Audience: w.audience, Recipient: w.key.Recipient()}.String()
+	return order.AudienceKey{Audience: w.audience, EncryptionKey: w.key.Recipient()}.String()
 }
 
 // open decrypts and checks a submitted order, as the machine does.
@@ -274,7 +274,7 @@ func TestOldAgentWithoutLinkIsNamed(t *testing.T) {
 func TestOrderIsNotSubmitted(t *testing.T) {
 	w := newOrderWorld(t)
 	w.know(w.laptop.ID, "", "1.0.0")
-	if err := w.plane.Machines().KeepAddress("m_"+strings.Repeat("c", 26), localstate.Address{Name: "backup", Value: w.address()}); err != nil {
+	if err := w.plane.Machines().KeepAudienceKey("m_"+strings.Repeat("c", 26), localstate.AudienceKey{Name: "backup", Value: w.address()}); err != nil {
 		t.Fatal(err)
 	}
 	submit := func(args ...string) []string { return append([]string{"order", "submit"}, args...) }
@@ -307,7 +307,7 @@ func TestOrderIsNotSubmitted(t *testing.T) {
 func TestPlaneCannotGiveNameToAnotherMachine(t *testing.T) {
 	w := newOrderWorld(t)
 	for _, m := range []wire.Machine{w.laptop, w.server} {
-		if err := w.plane.Machines().KeepAddress(m.ID, localstate.Address{Name: m.Name, Value: w.address()}); err != nil {
+		if err := w.plane.Machines().KeepAudienceKey(m.ID, localstate.AudienceKey{Name: m.Name, Value: w.address()}); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -317,7 +317,7 @@ func TestPlaneCannotGiveNameToAnotherMachine(t *testing.T) {
 	}
 
 	w.laptop.Name, w.server.Name = "hidden", "laptop2"
-	if err := w.plane.Machines().KeepAddress(w.server.ID, localstate.Address{Name: "laptop2", Value: w.address()}); err != nil {
+	if err := w.plane.Machines().KeepAudienceKey(w.server.ID, localstate.AudienceKey{Name: "laptop2", Value: w.address()}); err != nil {
 		t.Fatal(err)
 	}
 	if _, errOut, exit := w.run("", "order", "submit", "laptop", "--", "true"); exit != fault.NotFound || len(w.got) > 0 {
@@ -328,7 +328,7 @@ func TestPlaneCannotGiveNameToAnotherMachine(t *testing.T) {
 func TestTokenWithOnlyOrderScopeNamesKnownMachines(t *testing.T) {
 	w := newOrderWorld(t)
 	w.noRead = true
-	if err := w.plane.Machines().KeepAddress(w.server.ID, localstate.Address{Name: "server", Value: w.address()}); err != nil {
+	if err := w.plane.Machines().KeepAudienceKey(w.server.ID, localstate.AudienceKey{Name: "server", Value: w.address()}); err != nil {
 		t.Fatal(err)
 	}
 	if err := w.plane.Links().Save(t.Context(), localstate.Link{Machine: w.laptop.ID, Name: "laptop", Host: "127.0.0.1"}); err != nil {

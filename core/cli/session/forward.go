@@ -151,7 +151,7 @@ const (
 )
 
 // forwardAll opens a listener for each forward. It forwards connections until the context is canceled, or the session
-// or the meeting ends. The session can be "".
+// or the relay ends. The session can be "".
 func forwardAll(ctx context.Context, agent *reach.Agent, plan forwardPlan, session string) error {
 	one := agent.One
 	f := &forwarding{call: one.Call.Call, name: one.Label(), client: agent.Client, slots: make(chan struct{}, maxForwarded)}
@@ -304,7 +304,7 @@ func (f *forwarding) trouble(err error) {
 	}
 }
 
-// follow stops forwarding when the session or the meeting ends. If the machine is unreachable, follow keeps waiting.
+// follow stops forwarding when the session or the relay ends. If the machine is unreachable, follow keeps waiting.
 func (f *forwarding) follow(ctx context.Context, session string, end context.CancelCauseFunc) {
 	for backoff.Sleep(ctx, followEvery) {
 		if err := f.whyOver(ctx, session); err != nil {

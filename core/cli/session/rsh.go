@@ -99,7 +99,7 @@ func runRsh(ctx context.Context, c *factory.Call, via reach.Reach, opts rshOptio
 		return err
 	}
 	defer agent.Close()
-	if machine.Link == nil && len(users) > 0 { // at a meeting, only the agent knows its account
+	if machine.Link == nil && len(users) > 0 { // at a relay, only the agent knows its account
 		id, err := agent.Identity(ctx)
 		if err != nil {
 			return err

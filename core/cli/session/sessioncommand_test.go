@@ -14,7 +14,7 @@ func TestSessionsOmitOwnScripts(t *testing.T) {
 	}
 	for want, s := range map[string]wire.Session{
 		"uptime | wc":            shell("", loginShellScript, "sh", "uptime | wc"),
-		"meeting":                {Order: "o_1", Person: "dana", Argv: []string{"/data/fleet-plugins", wire.MeetingVerb}},
+		"meeting":                {Order: "o_1", Person: "dana", Argv: []string{"/data/fleet-plugins", wire.RelayVerb}},
 		"agentd restart":         shell("o_1", agentmaint.AgentdScript, "agentd", "restart"),
 		"agentd signers sync":    shell("o_1", install.SyncSignersOrder, "agentd", "a long list", "", "signers sync"),
 		"agentd update a.json":   shell("o_1", agentmaint.RequireKnownPlugins+agentmaint.PlainUpdate, "agentd", "probe-x", "a.json"),

@@ -195,8 +195,8 @@ func exitWord(s wire.Session) string {
 	return fmt.Sprint(s.Exit.Code)
 }
 
-func isMeeting(s wire.Session) bool {
-	return s.Person != "" && len(s.Argv) == 2 && s.Argv[1] == wire.MeetingVerb
+func isRelay(s wire.Session) bool {
+	return s.Person != "" && len(s.Argv) == 2 && s.Argv[1] == wire.RelayVerb
 }
 
 // remarks returns what follows a session's command in a table.
@@ -227,8 +227,8 @@ func sessionCommand(s wire.Session) string {
 	if len(argv) == 0 {
 		return printable.Fit(s.Argv0, 28)
 	}
-	if isMeeting(s) {
-		return wire.MeetingVerb
+	if isRelay(s) {
+		return wire.RelayVerb
 	}
 	text := command.Quote(argv...)
 	if len(argv) >= 3 && argv[1] == "-c" {

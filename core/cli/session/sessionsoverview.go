@@ -73,7 +73,7 @@ func worthShowing(all []wire.Session) (shown []wire.Session) {
 	names := map[string]bool{"": true}
 	for _, s := range all {
 		switch {
-		case s.HangUp, isMeeting(s):
+		case s.HangUp, isRelay(s):
 		case urgency(s) > 0, !names[s.Name]:
 			shown = append(shown, s)
 			names[s.Name] = true

@@ -89,7 +89,7 @@ func (opts *addOptions) limitToMachines(ctx context.Context, c *factory.Call, p 
 	}
 	var names []string
 	for _, m := range chosen {
-		if m.Address == "" {
+		if m.AudienceKey == "" {
 			c.Notef("fleet: skipped %s, because the team does not have its encryption key; rerun this command after it joins", m.Label())
 		} else {
 			names = append(names, m.Label())

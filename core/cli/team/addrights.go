@@ -85,7 +85,7 @@ func describeRights(key teamlist.Key, machines []teamdir.Machine) string {
 	if key.Limits != nil && len(key.Limits.On) > 0 {
 		var names []string
 		for _, m := range machines {
-			if key.CountsOn(m.Address) {
+			if key.CountsOn(m.AudienceKey) {
 				names = append(names, m.Label())
 			}
 		}

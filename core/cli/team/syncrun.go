@@ -421,10 +421,10 @@ func (s *syncRun) orderWith(text []byte) agentmaint.Order {
 
 func (s *syncRun) difference(id string) string {
 	list, report := s.List, s.reports[id]
-	address, _ := s.plane.Machines().Address(id) // without it, the preview names all keys
+	audienceKey, _ := s.plane.Machines().AudienceKey(id) // without it, the preview names all keys
 	list.Keys = slices.DeleteFunc(slices.Clone(list.Keys), func(key wire.Signer) bool {
 		isReported := slices.ContainsFunc(report.Signers, func(r wire.ReportedSigner) bool { return r.Fingerprint == key.Fingerprint })
-		return address.Value != "" && !key.CountsOn(address.Value) && !isReported
+		return audienceKey.Value != "" && !key.CountsOn(audienceKey.Value) && !isReported
 	})
 	return team.Difference(list, s.opts.Exact, report, s.names)
 }

@@ -187,10 +187,10 @@ func connectionEnded(ctx context.Context, err error) bool {
 }
 
 // LoginRefused reports whether an SSH server or sudo has refused the login. Nothing may try again then, because servers ban an
-// address after a few refusals. A meeting that has ended counts too.
+// address after a few refusals. A relay that has ended counts too.
 func LoginRefused(err error) bool {
 	f := fault.Of(err)
-	return f != nil && (wire.RefusesLogin(f.Code) || f.Code == wire.CodeMeetingEnded)
+	return f != nil && (wire.RefusesLogin(f.Code) || f.Code == wire.CodeRelayEnded)
 }
 
 // unreached returns the error to report for a request that got no response.

@@ -26,7 +26,7 @@ var ErrNoApprovals = errors.New("the plane does not accept enrollment requests w
 type ApprovalRequest struct {
 	Installation, Credential secret.Digest
 	Report                   wire.EnrollReport
-	SealedAddress            []byte // see wire.EnrollRequest
+	SealedAudienceKey        []byte // see wire.EnrollRequest
 	// Show displays the approval code to a person.
 	Show func(wire.EnrollAnswer)
 	// Notice tells the person about problems while AwaitApproval waits.
@@ -49,7 +49,7 @@ const (
 func AwaitApproval(ctx context.Context, p Approver, r ApprovalRequest) (wire.EnrollPollAnswer, error) {
 	poll := secret.New("fp_")
 	a, err := p.Enroll(ctx, wire.EnrollRequest{InstallationDigest: r.Installation.Hex(), CredentialDigest: r.Credential.Hex(),
-		PollDigest: poll.Digest().Hex(), Report: r.Report, SealedAddress: r.SealedAddress})
+		PollDigest: poll.Digest().Hex(), Report: r.Report, SealedAudienceKey: r.SealedAudienceKey})
 	if err != nil && fault.Of(err).Code == wire.CodeUnauthorized {
 		return wire.EnrollPollAnswer{}, ErrNoApprovals
 	}

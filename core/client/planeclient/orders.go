@@ -112,7 +112,7 @@ func (c *Client) ordersPage(ctx context.Context, f wire.OrderFilter, each func(o
 	if f.Unresolved {
 		q.Set("unresolved", "true")
 	}
-	if f.Meetings {
+	if f.Relays {
 		q.Set("meetings", "true")
 	}
 	path := wire.PathOrders

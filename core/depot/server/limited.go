@@ -16,7 +16,7 @@ import (
 // This file has what a limited key may do at the depot. A key can be in several lists, and the widest entry counts.
 
 var (
-	errNoMeeting = refusal{http.StatusForbidden, "relayed connections require a key with full access"}
+	errNoRelay   = refusal{http.StatusForbidden, "relayed connections require a key with full access"}
 	errShareUsed = refusal{http.StatusInsufficientStorage, "a limited key may use only a quarter of the depot's space"}
 )
 
@@ -28,7 +28,7 @@ func isLimited(keys []wire.Signer, fingerprint string) bool {
 	return !hasRight(keys, fingerprint, func(key wire.Signer) bool { return !key.Confined() })
 }
 
-func mayMeet(keys []wire.Signer, fingerprint string) bool {
+func mayRelay(keys []wire.Signer, fingerprint string) bool {
 	return hasRight(keys, fingerprint, func(key wire.Signer) bool { return key.Kind() == wire.SignerFull })
 }
 

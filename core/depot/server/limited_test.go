@@ -30,15 +30,15 @@ func TestLimitedKeyFillsOnlyItsShare(t *testing.T) { // R52
 	must(t, f.put(roomOfJob(), newObject(), tenth))
 }
 
-func TestLimitedKeyGetsNoMeeting(t *testing.T) { // R50
+func TestLimitedKeyGetsNoRelay(t *testing.T) { // R50
 	f := newFixture(t)
 	job := newSigner(t)
 	f.allow(job)
-	earlier, err := f.ReserveMeetings(t.Context(), need(job, wire.NamespaceRoom, time.Hour, 0))
+	earlier, err := f.ReserveRelays(t.Context(), need(job, wire.NamespaceRoom, time.Hour, 0))
 	must(t, err)
 	f.allow(f.signer)
 	f.sendNewTeam(newSigner(t), job)
-	_, err = f.ReserveMeetings(t.Context(), need(job, wire.NamespaceRoom, time.Hour, 0))
+	_, err = f.ReserveRelays(t.Context(), need(job, wire.NamespaceRoom, time.Hour, 0))
 	wantStatus(t, err, http.StatusForbidden)
 	place, _ := earlier.NewPlace()
 	_, err = f.arrive(place, depot.Person)

@@ -13,11 +13,11 @@ import (
 )
 
 const (
-	// maxGuests limits the streams of all meetings. It leaves a quarter of maxConnections to the objects. A meeting in use
+	// maxGuests limits the streams of all relays. It leaves a quarter of maxConnections to the objects. A relay in use
 	// has three streams, because the machine waits for a further connection.
 	maxGuests = maxConnections * 3 / 4
 	maxPlaces = 1000
-	// maxJoined limits the connections of one meeting.
+	// maxJoined limits the connections of one relay.
 	maxJoined = 64
 	// maxWait is how long a party waits for the other one. It can then come again.
 	maxWait = 5 * time.Minute
@@ -26,7 +26,7 @@ const (
 	watchPlacesEvery = 5 * time.Second
 )
 
-// places has the meeting places at which somebody is. The zero value is ready, and safe for concurrent use.
+// places has the relay places at which somebody is. The zero value is ready, and safe for concurrent use.
 type places struct {
 	mu       sync.Mutex
 	byKey    map[placeKey]*place

@@ -42,21 +42,21 @@ var (
 
 func (s *Server) routes() http.Handler {
 	mux := http.NewServeMux()
-	mux.Handle("POST "+depot.PathRooms, s.handle(s.makeRoom))                  // a signer
-	mux.Handle("POST "+depot.PathSigners, s.handle(s.acceptInvitation))        // the holder of an invitation
-	mux.Handle("PUT "+depot.PathTeam, s.handle(s.putTeam))                     // a signer with all rights
-	mux.Handle("POST "+depot.PathTeam+"/{id}/chain", s.handle(s.sendChain))    // a signer with all rights in that team
-	mux.Handle("GET "+depot.PathTeam+"/{id}/list", s.handle(s.getList))        // everybody who knows the team's ID
-	mux.Handle("GET "+depot.PathTeam+"/{id}", s.handle(s.getFormer))           // everybody who knows the team's ID
-	mux.Handle("PUT "+depot.PathObjects+"{name...}", s.handle(s.putObject))    // the holder of the slot's token
-	mux.Handle("GET "+depot.PathObjects+"{name...}", s.handle(s.getObject))    // everybody who knows the name
-	mux.Handle("PUT "+depot.PathOutputs+"{slot}", s.handle(s.putWholeOutput))  // the holder of the slot's token
-	mux.Handle("GET "+depot.PathUsage, s.handle(s.getUsage))                   // everybody; shares need the team's ID
-	mux.Handle("DELETE "+depot.PathSlots+"{slot}", s.handle(s.deleteSlot))     // the holder of the slot's receipt
-	mux.Handle("PUT "+depot.PathUploads+"{name...}", s.uploading(s.inSlot))    // the holder of the slot's token
-	mux.Handle("GET "+depot.PathUploads+"{name...}", s.uploading(s.inSlot))    // the same
-	mux.Handle("POST "+depot.PathMeetings, s.handle(s.makeRoom))               // a signer
-	mux.Handle("GET "+depot.PathMeetings+"/{place}/{party}", s.handle(s.meet)) // the holder of the party's token
+	mux.Handle("POST "+depot.PathRooms, s.handle(s.makeRoom))                 // a signer
+	mux.Handle("POST "+depot.PathSigners, s.handle(s.acceptInvitation))       // the holder of an invitation
+	mux.Handle("PUT "+depot.PathTeam, s.handle(s.putTeam))                    // a signer with all rights
+	mux.Handle("POST "+depot.PathTeam+"/{id}/chain", s.handle(s.sendChain))   // a signer with all rights in that team
+	mux.Handle("GET "+depot.PathTeam+"/{id}/list", s.handle(s.getList))       // everybody who knows the team's ID
+	mux.Handle("GET "+depot.PathTeam+"/{id}", s.handle(s.getFormer))          // everybody who knows the team's ID
+	mux.Handle("PUT "+depot.PathObjects+"{name...}", s.handle(s.putObject))   // the holder of the slot's token
+	mux.Handle("GET "+depot.PathObjects+"{name...}", s.handle(s.getObject))   // everybody who knows the name
+	mux.Handle("PUT "+depot.PathOutputs+"{slot}", s.handle(s.putWholeOutput)) // the holder of the slot's token
+	mux.Handle("GET "+depot.PathUsage, s.handle(s.getUsage))                  // everybody; shares need the team's ID
+	mux.Handle("DELETE "+depot.PathSlots+"{slot}", s.handle(s.deleteSlot))    // the holder of the slot's receipt
+	mux.Handle("PUT "+depot.PathUploads+"{name...}", s.uploading(s.inSlot))   // the holder of the slot's token
+	mux.Handle("GET "+depot.PathUploads+"{name...}", s.uploading(s.inSlot))   // the same
+	mux.Handle("POST "+depot.PathRelays, s.handle(s.makeRoom))                // a signer
+	mux.Handle("GET "+depot.PathRelays+"/{place}/{party}", s.handle(s.meet))  // the holder of the party's token
 
 	mux.Handle("GET "+depot.PathShelves+"{id}", s.handle(s.listShelf))                    // see checkMayRead
 	mux.Handle("GET "+depot.PathShelves+"{id}/{name...}", s.handle(s.getFromShelf))       // the same
@@ -115,8 +115,8 @@ func (s *Server) makeRoom(w http.ResponseWriter, r *http.Request) error {
 	switch {
 	case !hasRight(keys, signer, func(key wire.Signer) bool { return !key.ViewsOnly() }):
 		return refusal{http.StatusForbidden, "your SSH key may only read status"}
-	case r.URL.Path == depot.PathMeetings && !mayMeet(keys, signer):
-		return errNoMeeting
+	case r.URL.Path == depot.PathRelays && !mayRelay(keys, signer):
+		return errNoRelay
 	case now.Sub(request.SignedAt).Abs() > maxRequestAge:
 		return errClocks
 	case !request.Until.After(now) || request.Until.Sub(now) > depot.MaxRoomLife || request.LimitBytes <= 0:

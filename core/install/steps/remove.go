@@ -46,7 +46,7 @@ owner() { ls -ldn -- "$1" 2>/dev/null | { read -r _ _ uid _; echo "$uid"; }; }
 // exit record and its session host is alive. Because PIDs are reused, the script also checks the process name.
 // The exit record is written shortly after the client sees the session end, so the script waits up to five
 // seconds for that record. An unreadable directory is an error. A session with an unreadable lock file is
-// assumed to be running. The session that holds a meeting is no work, unlike the sessions that were started over it.
+// assumed to be running. The session that holds a relay is no work, unlike the sessions that were started over it.
 const workScript = ownFallback + `
 lives() {
   grep -qs agentd-shim "/proc/$1/cmdline" || ps -o args= -p "$1" 2>/dev/null | grep -q agentd-shim

@@ -86,9 +86,9 @@ func (f *Factory) signPass(p *localstate.Plane, message []byte) ([]byte, error) 
 	return signature, err
 }
 
-// MeetingDepot returns the depot for relayed connections. That is the chosen depot if it is built in, or else the
+// RelayDepot returns the depot for relayed connections. That is the chosen depot if it is built in, or else the
 // separate relay depot. If there is none, it returns the S3 bucket, which cannot relay, or nil.
-func (f *Factory) MeetingDepot() (*depot.Location, error) {
+func (f *Factory) RelayDepot() (*depot.Location, error) {
 	place, err := f.DepotPlace()
 	if err != nil {
 		return nil, err
@@ -96,6 +96,6 @@ func (f *Factory) MeetingDepot() (*depot.Location, error) {
 	if place != nil && place.Bucket == "" {
 		return place, nil
 	}
-	beside, err := f.Dirs.MeetingDepot()
+	beside, err := f.Dirs.RelayDepot()
 	return cmp.Or(beside, place), err
 }

@@ -31,7 +31,7 @@ type sharedConn struct {
 	host   string // the SSH destination as the person typed it
 
 	mu      sync.Mutex
-	route   *sshconfig.Chain // nil until a client has sent it, and for a meeting
+	route   *sshconfig.Chain // nil until a client has sent it, and for a relay
 	conn    *ssh.Conn
 	dead    <-chan struct{}
 	trust   string // the snapshot of the host key pins that Config.Trusted last returned
@@ -153,7 +153,7 @@ func (s *Server) up(ctx context.Context, w *sharedConn, a *requester) (*ssh.Conn
 		w.mu.Unlock()
 		return nil, errDown
 	}
-	if w.route == nil && a.hello.Meeting == nil {
+	if w.route == nil && a.hello.Relay == nil {
 		w.mu.Unlock()
 		route, err := a.route()
 		if err != nil {
@@ -268,8 +268,8 @@ func (s *Server) dial(w *sharedConn, a *requester) *attempt {
 }
 
 func (s *Server) connect(ctx context.Context, route *sshconfig.Chain, a *requester, output io.Writer) (*ssh.Conn, error) {
-	if pass := a.hello.Meeting; pass != nil {
-		return s.Meet(ctx, pass)
+	if pass := a.hello.Relay; pass != nil {
+		return s.OpenRelay(ctx, pass)
 	}
 	return s.Dial(ctx, route, a.note, output)
 }

@@ -61,8 +61,8 @@ type Config struct {
 	// Dial connects to a destination whose host key is pinned. It calls note() with messages for -v. Helpers
 	// such as a ProxyCommand write their standard error to "output", which the person sees even without -v.
 	Dial func(ctx context.Context, route *sshconfig.Chain, note func(string, ...any), output io.Writer) (*ssh.Conn, error)
-	// Meet connects to a machine that waits at a depot.
-	Meet func(ctx context.Context, pass *wire.MeetingPass) (*ssh.Conn, error)
+	// OpenRelay connects to a machine that waits at a depot.
+	OpenRelay func(ctx context.Context, pass *wire.RelayPass) (*ssh.Conn, error)
 	// Trusted reports whether the pins still match the connection. "mark" is a snapshot of the current pins.
 	// The server passes it to the next call as "seen", so that unchanged pins need not be checked again.
 	Trusted func(conn *ssh.Conn, route *sshconfig.Chain, seen string) (mark string, ok bool)

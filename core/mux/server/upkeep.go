@@ -25,11 +25,11 @@ type Upkept struct {
 	Busy func() (done func())
 }
 
-// upkeep starts Config.Upkeep in the background, once per connection, except at a meeting. Serve waits for it to finish. The
+// upkeep starts Config.Upkeep in the background, once per connection, except at a relay. Serve waits for it to finish. The
 // caller holds g.mu.
 func (g *agent) upkeep(runs string) {
 	s := g.server
-	if s.Upkeep == nil || g.attended || g.hello.Meeting != nil {
+	if s.Upkeep == nil || g.attended || g.hello.Relay != nil {
 		return
 	}
 	g.attended = true

@@ -143,9 +143,9 @@ func isSecret(s string) bool {
 
 func admissionPurpose(machine string) string { return "fleet-admission-address@v1 " + machine }
 
-// SealAddress seals the machine's order address for the computer that wrote the admission.
-func (a *Admission) SealAddress(address order.Address) ([]byte, error) {
-	inner, err := seal(a.Secret, admissionPurpose(a.Machine), address.String())
+// SealAudienceKey seals the machine's order audience and key for the computer that wrote the admission.
+func (a *Admission) SealAudienceKey(audienceKey order.AudienceKey) ([]byte, error) {
+	inner, err := seal(a.Secret, admissionPurpose(a.Machine), audienceKey.String())
 	if err != nil {
 		return nil, err
 	}
@@ -164,9 +164,9 @@ func (a *Admission) SealAddress(address order.Address) ([]byte, error) {
 	return sealed.Bytes(), err
 }
 
-// Opener is what the admitting computer keeps to open the address of one machine.
+// Opener is what the admitting computer keeps to open the audience and key of one machine.
 type Opener struct {
-	Secret secret.Text // also in the admission file; proves who sealed the address
+	Secret secret.Text // also in the admission file; proves who sealed the audience and key
 	Key    secret.Text // a private age key that never leaves the computer
 }
 
@@ -180,22 +180,22 @@ func NewOpener() (o Opener, recipient string, err error) {
 	return Opener{Secret: secret.New("fj_"), Key: secret.Of(key.String())}, key.Recipient().String(), nil
 }
 
-// OpenAddress opens the result of Admission.SealAddress for this machine ID.
-func (o Opener) OpenAddress(machine string, sealed []byte) (order.Address, error) {
+// OpenAudienceKey opens the result of Admission.SealAudienceKey for this machine ID.
+func (o Opener) OpenAudienceKey(machine string, sealed []byte) (order.AudienceKey, error) {
 	key, err := age.ParseX25519Identity(o.Key.Reveal())
 	if err != nil {
-		return order.Address{}, errors.New("the stored admission key is corrupt") // err might contain the key
+		return order.AudienceKey{}, errors.New("the stored admission key is corrupt") // err might contain the key
 	}
-	if len(sealed) > wire.MaxSealedAddress {
-		return order.Address{}, ErrForged
+	if len(sealed) > wire.MaxSealedAudienceKey {
+		return order.AudienceKey{}, ErrForged
 	}
 	r, err := age.Decrypt(bytes.NewReader(sealed), key)
 	if err != nil {
-		return order.Address{}, ErrForged
+		return order.AudienceKey{}, ErrForged
 	}
 	inner, err := io.ReadAll(r)
 	if err != nil {
-		return order.Address{}, ErrForged
+		return order.AudienceKey{}, ErrForged
 	}
-	return openAddress(o.Secret, admissionPurpose(machine), inner)
+	return openAudienceKey(o.Secret, admissionPurpose(machine), inner)
 }

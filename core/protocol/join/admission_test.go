@@ -23,8 +23,8 @@ func must[T any](v T, err error) T {
 	return v
 }
 
-func newAddress() order.Address {
-	return order.Address{Audience: secret.New("").Digest().Hex(), Recipient: must(order.NewKey()).Recipient()}
+func newAddress() order.AudienceKey {
+	return order.AudienceKey{Audience: secret.New("").Digest().Hex(), EncryptionKey: must(order.NewKey()).Recipient()}
 }
 
 func newAdmission(t testing.TB) (*Admission, Opener) {
@@ -45,17 +45,17 @@ func TestDocuments(t *testing.T) {
 func TestAdmittingComputerOpensAddress(t *testing.T) {
 	written, opener := newAdmission(t)
 	file := must(ParseAdmission(must(written.Encode())))
-	address := newAddress()
-	sealed := must(file.SealAddress(address))
-	got, err := opener.OpenAddress(file.Machine, sealed)
-	if err != nil || got != address {
-		t.Fatalf("got %v, %v; want %v", got, err, address)
+	audienceKey := newAddress()
+	sealed := must(file.SealAudienceKey(audienceKey))
+	got, err := opener.OpenAudienceKey(file.Machine, sealed)
+	if err != nil || got != audienceKey {
+		t.Fatalf("got %v, %v; want %v", got, err, audienceKey)
 	}
 }
 
 func TestPlaneCannotSubstituteAddress(t *testing.T) { // R7, R37
 	file, opener := newAdmission(t)
-	sealed := must(file.SealAddress(newAddress()))
+	sealed := must(file.SealAudienceKey(newAddress()))
 	otherSecret := *file
 	otherSecret.Secret = secret.New("fj_")
 	otherMachine := *file
@@ -64,9 +64,9 @@ func TestPlaneCannotSubstituteAddress(t *testing.T) { // R7, R37
 	forged := map[string][]byte{
 		"empty":           nil,
 		"cut short":       sealed[:len(sealed)-1],
-		"another secret":  must(otherSecret.SealAddress(newAddress())),
-		"another machine": must(otherMachine.SealAddress(newAddress())),
-		"another file":    must(otherFile.SealAddress(newAddress())),
+		"another secret":  must(otherSecret.SealAudienceKey(newAddress())),
+		"another machine": must(otherMachine.SealAudienceKey(newAddress())),
+		"another file":    must(otherFile.SealAudienceKey(newAddress())),
 	}
 	for i := range sealed {
 		altered := bytes.Clone(sealed)
@@ -74,7 +74,7 @@ func TestPlaneCannotSubstituteAddress(t *testing.T) { // R7, R37
 		forged[fmt.Sprint("altered byte ", i)] = altered
 	}
 	for name, b := range forged {
-		if _, err := opener.OpenAddress(file.Machine, b); !errors.Is(err, ErrForged) {
+		if _, err := opener.OpenAudienceKey(file.Machine, b); !errors.Is(err, ErrForged) {
 			t.Errorf("%s: got %v, want ErrForged", name, err)
 		}
 	}
@@ -87,7 +87,7 @@ func TestLeakedFileOpensNoAddress(t *testing.T) { // R7
 	}
 	_, thief := newAdmission(t)
 	thief.Secret = file.Secret
-	if _, err := thief.OpenAddress(file.Machine, must(file.SealAddress(newAddress()))); !errors.Is(err, ErrForged) {
+	if _, err := thief.OpenAudienceKey(file.Machine, must(file.SealAudienceKey(newAddress()))); !errors.Is(err, ErrForged) {
 		t.Fatalf("got %v, want ErrForged", err)
 	}
 }
@@ -118,7 +118,7 @@ func FuzzParseAdmission(f *testing.F) {
 	file, _ := newAdmission(f)
 	f.Add(must(file.Encode()))
 	f.Add([]byte(`{"schema":"fleet.admission/v1","gate":{}}`))
-	address := newAddress()
+	audienceKey := newAddress()
 	f.Fuzz(func(t *testing.T, b []byte) {
 		a, err := ParseAdmission(b)
 		if err != nil {
@@ -128,8 +128,8 @@ func FuzzParseAdmission(f *testing.F) {
 		if err != nil || again.Credential != a.Credential || !reflect.DeepEqual(again.Gate, a.Gate) {
 			t.Fatalf("the admission changed when it was written and read again: %v", err)
 		}
-		sealed, _ := a.SealAddress(address)
-		if len(sealed) > wire.MaxSealedAddress {
+		sealed, _ := a.SealAudienceKey(audienceKey)
+		if len(sealed) > wire.MaxSealedAudienceKey {
 			t.Fatalf("the sealed address has %d bytes", len(sealed))
 		}
 	})
@@ -137,12 +137,12 @@ func FuzzParseAdmission(f *testing.F) {
 
 func FuzzOpenAddress(f *testing.F) {
 	file, opener := newAdmission(f)
-	address := newAddress()
-	f.Add(must(file.SealAddress(address)))
+	audienceKey := newAddress()
+	f.Add(must(file.SealAudienceKey(audienceKey)))
 	f.Add([]byte("age-encryption.org/v1\n"))
 	f.Fuzz(func(t *testing.T, sealed []byte) {
-		got, err := opener.OpenAddress(file.Machine, sealed)
-		if err == nil && got != address {
+		got, err := opener.OpenAudienceKey(file.Machine, sealed)
+		if err == nil && got != audienceKey {
 			t.Fatalf("opened %v, which nobody sealed", got)
 		}
 	})

@@ -18,8 +18,8 @@ const secretLength = 20
 const LongCodeLength = wire.CodeLength + secretLength
 
 const (
-	codeAddressPurpose = "fleet-code-address@v1"
-	codeSignerPurpose  = "fleet-code-signer@v1"
+	codeAudienceKeyPurpose = "fleet-code-address@v1"
+	codeSignerPurpose      = "fleet-code-signer@v1"
 )
 
 // Code is an enrollment code. A long code has both parts, and a short code only the first.
@@ -59,14 +59,14 @@ func (c Code) Reveal() string {
 	return strings.Join(groups, "-")
 }
 
-// SealAddress seals the machine's order address for the person who enters the long code.
-func (c Code) SealAddress(a order.Address) ([]byte, error) {
-	return seal(c.Secret, codeAddressPurpose, a.String())
+// SealAudienceKey seals the machine's order audience and key for the person who enters the long code.
+func (c Code) SealAudienceKey(a order.AudienceKey) ([]byte, error) {
+	return seal(c.Secret, codeAudienceKeyPurpose, a.String())
 }
 
-// OpenAddress opens the result of SealAddress.
-func (c Code) OpenAddress(sealed []byte) (order.Address, error) {
-	return openAddress(c.Secret, codeAddressPurpose, sealed)
+// OpenAudienceKey opens the result of SealAudienceKey.
+func (c Code) OpenAudienceKey(sealed []byte) (order.AudienceKey, error) {
+	return openAudienceKey(c.Secret, codeAudienceKeyPurpose, sealed)
 }
 
 // SealSigner seals the approver's public key for the machine that shows the long code.

@@ -19,8 +19,8 @@ func TestTypedCodeOpensBothDirections(t *testing.T) {
 	if !ok || person != machine {
 		t.Fatalf("%s is read as %s", machine.Reveal(), person.Reveal())
 	}
-	address := newAddress()
-	if got, err := person.OpenAddress(must(machine.SealAddress(address))); err != nil || got != address {
+	audienceKey := newAddress()
+	if got, err := person.OpenAudienceKey(must(machine.SealAudienceKey(audienceKey))); err != nil || got != audienceKey {
 		t.Errorf("got the address %v, %v", got, err)
 	}
 	if got, err := machine.OpenSigner(must(person.SealSigner("key"))); err != nil || got != "key" {
@@ -33,12 +33,12 @@ func TestTypedCodeOpensBothDirections(t *testing.T) {
 
 func TestPlaneCannotSealForCode(t *testing.T) { // R7, R37
 	machine, guess := shownCode(), shownCode()
-	if _, err := machine.OpenAddress(must(guess.SealAddress(newAddress()))); !errors.Is(err, ErrForged) {
+	if _, err := machine.OpenAudienceKey(must(guess.SealAudienceKey(newAddress()))); !errors.Is(err, ErrForged) {
 		t.Errorf("an address with another secret: %v", err)
 	}
 	for name, sealed := range map[string][]byte{
 		"another secret":            must(guess.SealSigner("key")),
-		"the machine's own address": must(machine.SealAddress(newAddress())),
+		"the machine's own address": must(machine.SealAudienceKey(newAddress())),
 		"empty":                     nil,
 	} {
 		if _, err := machine.OpenSigner(sealed); !errors.Is(err, ErrForged) {

@@ -119,8 +119,8 @@ func (i Image) OpenRequest(sealed []byte) (Request, error) {
 	}
 	installation, installationErr := secret.ParseDigest(lines[0])
 	credential, credentialErr := secret.ParseDigest(lines[1])
-	address, addressErr := order.ParseAddress(lines[2])
-	r := Request{installation, credential, Keys{address, machinekey.Public(lines[3])}, Describe(lines[4]), Describe(lines[5])}
+	audienceKey, addressErr := order.ParseAudienceKey(lines[2])
+	r := Request{installation, credential, Keys{audienceKey, machinekey.Public(lines[3])}, Describe(lines[4]), Describe(lines[5])}
 	_, keyErr := r.Signing.SSH()
 	signature, signatureErr := hex.DecodeString(lines[6])
 	if errors.Join(installationErr, credentialErr, addressErr, keyErr, signatureErr) != nil {

@@ -17,7 +17,7 @@ func FuzzOpenRequest(f *testing.F) { // R7
 	longest := Describe(strings.Repeat("x", 200))
 	r := Request{secret.New("").Digest(), secret.New("").Digest(), own, longest, longest}
 	sealed, err := key.SealRequest(r)
-	if err != nil || len(sealed) > wire.MaxSealedRequest || bytes.Contains(sealed, []byte(own.Address.Audience)) {
+	if err != nil || len(sealed) > wire.MaxSealedRequest || bytes.Contains(sealed, []byte(own.AudienceKey.Audience)) {
 		f.Fatalf("the plane would get %d bytes, %q: %v", len(sealed), sealed, err)
 	}
 	if got, err := image.OpenRequest(sealed); got != r {

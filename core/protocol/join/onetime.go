@@ -12,15 +12,15 @@ import (
 // OneTime has the private keys that stand in for a machine's own until it has joined a team. They are in its admission
 // file, and their public keys are in its entry. The zero value means that the admission has none.
 type OneTime struct {
-	Audience secret.Text // of the address at which the machine takes its first orders
-	Key      secret.Text // an order.Key for that address
+	Audience secret.Text // the audience of the machine's first orders
+	Key      secret.Text // an order.Key for that audience
 	Seed     secret.Text // of the key that signs the machine's own keys
 }
 
 // Keys are the public keys of a machine, or those of a OneTime.
 type Keys struct {
-	Address order.Address
-	Signing machinekey.Public
+	AudienceKey order.AudienceKey
+	Signing     machinekey.Public
 }
 
 // NewOneTime returns new keys.
@@ -45,13 +45,13 @@ func (o OneTime) Public() (Keys, error) {
 	if err != nil {
 		return Keys{}, err
 	}
-	address, err := order.ParseAddress(o.Audience.Reveal() + "." + key.Recipient())
-	return Keys{address, signing.Public()}, err
+	audienceKey, err := order.ParseAudienceKey(o.Audience.Reveal() + "." + key.Recipient())
+	return Keys{audienceKey, signing.Public()}, err
 }
 
 func keysPurpose(machine string) string { return "fleet-admission-keys@v1 " + machine }
 
-func (k Keys) text() string { return k.Address.String() + "\n" + string(k.Signing) }
+func (k Keys) text() string { return k.AudienceKey.String() + "\n" + string(k.Signing) }
 
 // SealKeys signs a machine's own keys, and encrypts them for everybody who has its entry. The plane must not learn an
 // audience.
@@ -69,7 +69,7 @@ func (o OneTime) SealKeys(machine string, own Keys) ([]byte, error) {
 
 // OpenKeys opens the result of OneTime.SealKeys. The receiver is OneTime.Public.
 func (k Keys) OpenKeys(machine string, sealed []byte) (Keys, error) {
-	text, err := open(secret.Of(k.Address.Audience), keysPurpose(machine), sealed)
+	text, err := open(secret.Of(k.AudienceKey.Audience), keysPurpose(machine), sealed)
 	if err != nil {
 		return Keys{}, err
 	}
@@ -77,8 +77,8 @@ func (k Keys) OpenKeys(machine string, sealed []byte) (Keys, error) {
 	if len(lines) != 3 {
 		return Keys{}, ErrForged
 	}
-	address, addressErr := order.ParseAddress(lines[0])
-	own := Keys{address, machinekey.Public(lines[1])}
+	audienceKey, addressErr := order.ParseAudienceKey(lines[0])
+	own := Keys{audienceKey, machinekey.Public(lines[1])}
 	signature, signatureErr := hex.DecodeString(lines[2])
 	if addressErr != nil || signatureErr != nil || k.Signing.VerifyBare(machinekey.Keys, machine, []byte(own.text()), signature) != nil {
 		return Keys{}, ErrForged

@@ -14,7 +14,7 @@ func FuzzOpenKeys(f *testing.F) { // R7
 	machine, _ := NewOneTime()
 	own, _ := machine.Public()
 	sealed, err := oneTime.SealKeys("m_1", own)
-	if err != nil || len(sealed) > wire.MaxSealedAddress || bytes.Contains(sealed, []byte(own.Address.Audience)) {
+	if err != nil || len(sealed) > wire.MaxSealedAudienceKey || bytes.Contains(sealed, []byte(own.AudienceKey.Audience)) {
 		f.Fatalf("the plane would get %q: %v", sealed, err)
 	}
 	if got, err := entry.OpenKeys("m_1", sealed); got != own {

@@ -50,10 +50,10 @@ func open(s secret.Text, purpose string, sealed []byte) (string, error) {
 	return string(text), nil
 }
 
-func openAddress(s secret.Text, purpose string, sealed []byte) (order.Address, error) {
+func openAudienceKey(s secret.Text, purpose string, sealed []byte) (order.AudienceKey, error) {
 	text, err := open(s, purpose, sealed)
 	if err != nil {
-		return order.Address{}, err
+		return order.AudienceKey{}, err
 	}
-	return order.ParseAddress(text)
+	return order.ParseAudienceKey(text)
 }

@@ -3,7 +3,7 @@
 // An order is a signed text (wire.Order). The workstation encrypts the text and its signature for the
 // machine, so the plane cannot read them. The plane still needs to know which orders are equal, which ones
 // replace each other, and which ones must not run at the same time. For that, it gets digests of the relevant
-// fields. Each digest is keyed with the machine's audience (Address.Audience), which the plane never
+// fields. Each digest is keyed with the machine's audience (AudienceKey.Audience), which the plane never
 // learns. The plane therefore cannot recover these fields by hashing likely guesses.
 //
 // # The signed text
@@ -49,65 +49,65 @@ import (
 	"fleet.example/fleet/core/secret"
 )
 
-// Address is what a workstation must know about a machine to send it orders. It comes from the
+// AudienceKey is what a workstation must know about a machine to send it orders. It comes from the
 // machine over SSH, or from `agentd id`, but never from the plane (R37).
-type Address struct {
-	Audience  string // wire.Identity.OrderAudience
-	Recipient string // the machine's public age key
+type AudienceKey struct {
+	Audience      string // derived from the installation ID; see wire.Identity.OrderAudience
+	EncryptionKey string // the public part of the machine's age key, which is random
 }
 
-var errAddress = errors.New("it is not a valid encryption key; agentd id --audience prints the machine's encryption key")
+var errAudienceKey = errors.New("it is not a valid encryption key; agentd id --audience prints the machine's encryption key")
 
-// ParseAddress reads the format produced by Address.String.
-func ParseAddress(s string) (Address, error) {
+// ParseAudienceKey reads the format produced by AudienceKey.String.
+func ParseAudienceKey(s string) (AudienceKey, error) {
 	audience, recipient, _ := strings.Cut(s, ".")
-	a := Address{audience, recipient}
+	a := AudienceKey{audience, recipient}
 	b, err := hex.DecodeString(audience)
 	if err != nil || len(b) != sha256.Size || audience != strings.ToLower(audience) {
-		return Address{}, errAddress
+		return AudienceKey{}, errAudienceKey
 	}
 	//lint:ignore SA1019 released programs accept only X25519 keys
 	if r, err := age.ParseX25519Recipient(recipient); err != nil || r.String() != recipient {
-		return Address{}, errAddress
+		return AudienceKey{}, errAudienceKey
 	}
 	return a, nil
 }
 
-func (a Address) String() string { return a.Audience + "." + a.Recipient }
+func (a AudienceKey) String() string { return a.Audience + "." + a.EncryptionKey }
 
-// announcementPrefix begins the result of Address.Announcement.
+// announcementPrefix begins the result of AudienceKey.Announcement.
 const announcementPrefix = "renewed-"
 
 // Announcement returns a text with which a machine can tell its new key through the plane. It is authenticated with the
 // audience, which the plane does not know. The plane can only repeat an earlier text, whose key decrypts nothing for it.
-func (a Address) Announcement() string {
-	return announcementPrefix + a.Recipient + "-" + a.digest("new recipient", []byte(a.Recipient))[:32]
+func (a AudienceKey) Announcement() string {
+	return announcementPrefix + a.EncryptionKey + "-" + a.digest("new recipient", []byte(a.EncryptionKey))[:32]
 }
 
 // IsAnnouncement reports whether the text has the form of an Announcement.
 func IsAnnouncement(text string) bool { return strings.HasPrefix(text, announcementPrefix) }
 
-// Renewed returns the address with the key from an Announcement of the same machine.
-func (a Address) Renewed(announcement string) (Address, error) {
+// Renewed returns the same audience with the key from an Announcement of the same machine.
+func (a AudienceKey) Renewed(announcement string) (AudienceKey, error) {
 	recipient, _, _ := strings.Cut(strings.TrimPrefix(announcement, announcementPrefix), "-")
-	next, err := ParseAddress(a.Audience + "." + recipient)
+	next, err := ParseAudienceKey(a.Audience + "." + recipient)
 	if err != nil || !hmac.Equal([]byte(next.Announcement()), []byte(announcement)) {
-		return Address{}, errors.New("it is incomplete, or it does not come from this machine")
+		return AudienceKey{}, errors.New("it is incomplete, or it does not come from this machine")
 	}
 	return next, nil
 }
 
-// AddressOf returns the address in an agent's identity as a string, or "" if the agent is too old to
+// AudienceKeyOf returns the audience and key in an agent's identity as a string, or "" if the agent is too old to
 // support orders.
-func AddressOf(id wire.Identity) string {
+func AudienceKeyOf(id wire.Identity) string {
 	if id.OrderRecipient == "" {
 		return ""
 	}
-	return Address{id.OrderAudience, id.OrderRecipient}.String()
+	return AudienceKey{id.OrderAudience, id.OrderRecipient}.String()
 }
 
 // digest returns a digest of the value, keyed with a.Audience so that the plane cannot compute it.
-func (a Address) digest(purpose string, value []byte) string {
+func (a AudienceKey) digest(purpose string, value []byte) string {
 	h := hmac.New(sha256.New, []byte(a.Audience))
 	h.Write([]byte(purpose + "\x00"))
 	h.Write(value)
@@ -116,8 +116,8 @@ func (a Address) digest(purpose string, value []byte) string {
 
 // Submission encrypts an order for the machine. `text` is the order as it was signed, or a Batch.Member. The order's Audience and
 // Recipient must match a.
-func (a Address) Submission(o *wire.Order, text, signature []byte) (*wire.OrderSubmission, error) {
-	if o.Audience != a.Audience || o.Recipient != a.Recipient {
+func (a AudienceKey) Submission(o *wire.Order, text, signature []byte) (*wire.OrderSubmission, error) {
+	if o.Audience != a.Audience || o.Recipient != a.EncryptionKey {
 		return nil, errors.New("the order was signed for a different encryption key")
 	}
 	sealed, err := a.seal(text, signature)
@@ -127,7 +127,7 @@ func (a Address) Submission(o *wire.Order, text, signature []byte) (*wire.OrderS
 	s := &wire.OrderSubmission{Machine: o.Machine, ID: o.ID, Alone: o.Alone, ExpiresAt: wire.Time(o.ExpiresAt), Sealed: sealed}
 	s.InTurn = o.InTurn
 	s.Repair = o.Repair
-	s.Meeting = o.Meeting != nil
+	s.Relay = o.Relay != nil
 	s.NotBefore = wire.Time(o.NotBefore)
 	s.Window = o.Window
 	s.Content, err = a.content(o)
@@ -142,7 +142,7 @@ func (a Address) Submission(o *wire.Order, text, signature []byte) (*wire.OrderS
 }
 
 // content returns wire.OrderSubmission.Content.
-func (a Address) content(o *wire.Order) (string, error) {
+func (a AudienceKey) content(o *wire.Order) (string, error) {
 	// Clear the fields that vary between submissions, so that a resubmitted order has the same content digest.
 	same := *o
 	same.SignedAt = wire.HashedTime{}
@@ -156,7 +156,7 @@ func (a Address) content(o *wire.Order) (string, error) {
 }
 
 // SealStop encrypts a stop for the machine. `member` is the stop's Batch.Member.
-func (a Address) SealStop(s *wire.OrderStop, member, signature []byte) (wire.SealedStop, error) {
+func (a AudienceKey) SealStop(s *wire.OrderStop, member, signature []byte) (wire.SealedStop, error) {
 	sealed, err := a.seal(member, signature)
 	if err == nil && len(sealed) > wire.MaxSealedStop {
 		err = fmt.Errorf("the encrypted stop request is %d bytes (limit %d)", len(sealed), wire.MaxSealedStop)
@@ -165,18 +165,18 @@ func (a Address) SealStop(s *wire.OrderStop, member, signature []byte) (wire.Sea
 }
 
 // WorkspaceDigest returns a keyed digest of the order's workspace name, or "" if the order has no workspace.
-func (a Address) WorkspaceDigest(o *wire.Order) string {
+func (a AudienceKey) WorkspaceDigest(o *wire.Order) string {
 	if o.Workspace == "" {
 		return ""
 	}
 	return a.digest("lane", []byte(o.Workspace))
 }
 
-func (a Address) seal(text, signature []byte) ([]byte, error) {
+func (a AudienceKey) seal(text, signature []byte) ([]byte, error) {
 	//lint:ignore SA1019 released programs accept only X25519 keys
-	r, err := age.ParseX25519Recipient(a.Recipient)
+	r, err := age.ParseX25519Recipient(a.EncryptionKey)
 	if err != nil {
-		return nil, errAddress
+		return nil, errAudienceKey
 	}
 	var b bytes.Buffer
 	w, err := age.Encrypt(&b, r)
@@ -222,7 +222,7 @@ func ParseKey(s secret.Text) (*Key, error) {
 // Secret returns the private key in text form, for storage in a private file.
 func (k *Key) Secret() secret.Text { return secret.Of(k.id.String()) }
 
-// Recipient returns the public key, which is used as Address.Recipient.
+// Recipient returns the public key, which is used as AudienceKey.EncryptionKey.
 func (k *Key) Recipient() string { return k.id.Recipient().String() }
 
 // ErrUnreadable means that an order is damaged or encrypted for another key.

@@ -12,13 +12,13 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-func example(t testing.TB) (*Key, Address, *wire.Order) {
+func example(t testing.TB) (*Key, AudienceKey, *wire.Order) {
 	k, err := NewKey()
 	if err != nil {
 		t.Fatal(err)
 	}
 	now := time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
-	return k, Address{strings.Repeat("a1", 32), k.Recipient()}, &wire.Order{Schema: wire.SchemaOrderText, ID: "nightly-1",
+	return k, AudienceKey{strings.Repeat("a1", 32), k.Recipient()}, &wire.Order{Schema: wire.SchemaOrderText, ID: "nightly-1",
 		Machine: "m_" + strings.Repeat("a", 26), Audience: strings.Repeat("a1", 32), Recipient: k.Recipient(), Argv: []wire.Exact{"tar", "-c", "\xff\x01 é"},
 		Env: map[string]wire.Exact{"K": "a=b\xfe"}, Input: []byte("x\x00y"), Workspace: "site", Replaces: "nightly",
 		SignedAt: wire.HashedTime{Time: now}, ExpiresAt: wire.HashedTime{Time: now.Add(time.Hour)}}
@@ -55,7 +55,7 @@ func TestMachineReadsExactlyTheSignedText(t *testing.T) {
 	if _, _, err := other.Open(s.Sealed); err != ErrUnreadable {
 		t.Errorf("another machine reads the order: %v", err)
 	}
-	a.Recipient = other.Recipient()
+	a.EncryptionKey = other.Recipient()
 	if _, err := a.Submission(o, text, []byte(signature)); err == nil {
 		t.Error("an order that was signed for another key is encrypted")
 	}
@@ -67,7 +67,7 @@ func TestMachineReadsExactlyTheSignedText(t *testing.T) {
 
 func TestDigestsTellOnlyWhatIsEqual(t *testing.T) {
 	_, a, o := example(t)
-	submit := func(a Address, change func(*wire.Order)) *wire.OrderSubmission {
+	submit := func(a AudienceKey, change func(*wire.Order)) *wire.OrderSubmission {
 		c := *o
 		c.Audience = a.Audience
 		change(&c)
@@ -96,11 +96,11 @@ func TestDigestsTellOnlyWhatIsEqual(t *testing.T) {
 
 func TestAddressIsReadAsPrinted(t *testing.T) {
 	_, a, _ := example(t)
-	if got, err := ParseAddress(a.String()); err != nil || got != a {
-		t.Errorf("ParseAddress: got %v, error %v; want %v and no error", got, err, a)
+	if got, err := ParseAudienceKey(a.String()); err != nil || got != a {
+		t.Errorf("ParseAudienceKey: got %v, error %v; want %v and no error", got, err, a)
 	}
 	for _, bad := range []string{"", ".", a.Audience, a.Audience + ".", a.Audience + ".age1", strings.ToUpper(a.String()), " " + a.String(), a.String()[1:]} {
-		if _, err := ParseAddress(bad); err == nil {
+		if _, err := ParseAudienceKey(bad); err == nil {
 			t.Errorf("%q is accepted", bad)
 		}
 	}

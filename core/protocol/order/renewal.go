@@ -7,16 +7,16 @@ import (
 	"fleet.example/fleet/core/protocol/machinekey"
 )
 
-// Everybody who has the old address can make an Announcement, so a machine also signs its renewed address. Released
+// Everybody who has the old address can make an Announcement, so a machine also signs its renewed key. Released
 // programs refuse a longer Announcement. The signature therefore ends the detail of the blocker that has it.
 const signatureMark = "; signature "
 
 // SignedNote returns the end of that detail, or "" if the key cannot sign.
-func (a Address) SignedNote(key *machinekey.Key, machine string) string {
+func (a AudienceKey) SignedNote(key *machinekey.Key, machine string) string {
 	if key == nil {
 		return ""
 	}
-	signature, err := key.SignBare(machinekey.Address, machine, []byte(a.String()))
+	signature, err := key.SignBare(machinekey.AudienceKey, machine, []byte(a.String()))
 	if err != nil {
 		return ""
 	}
@@ -24,8 +24,8 @@ func (a Address) SignedNote(key *machinekey.Key, machine string) string {
 }
 
 // SignedIn reports whether a detail ends with the SignedNote of this key.
-func (a Address) SignedIn(detail string, key machinekey.Public, machine string) bool {
+func (a AudienceKey) SignedIn(detail string, key machinekey.Public, machine string) bool {
 	_, text, _ := strings.Cut(detail, signatureMark)
 	signature, err := hex.DecodeString(text)
-	return err == nil && key.VerifyBare(machinekey.Address, machine, []byte(a.String()), signature) == nil
+	return err == nil && key.VerifyBare(machinekey.AudienceKey, machine, []byte(a.String()), signature) == nil
 }

@@ -9,7 +9,7 @@ import (
 
 func FuzzSignedNote(f *testing.F) { // R48
 	key, _ := machinekey.Derive(secret.Of("seed"), "one")
-	renewed := Address{"audience", "new"}
+	renewed := AudienceKey{"audience", "new"}
 	detail := "the journal is lost" + renewed.SignedNote(key, "m_1")
 	if !renewed.SignedIn(detail, key.Public(), "m_1") {
 		f.Fatal("the machine's own note is refused")
@@ -17,7 +17,7 @@ func FuzzSignedNote(f *testing.F) { // R48
 	f.Add(detail)
 	f.Add("the journal is lost")
 	f.Fuzz(func(t *testing.T, detail string) {
-		if (Address{"audience", "other"}).SignedIn(detail, key.Public(), "m_1") || renewed.SignedIn(detail, key.Public(), "m_2") {
+		if (AudienceKey{"audience", "other"}).SignedIn(detail, key.Public(), "m_1") || renewed.SignedIn(detail, key.Public(), "m_2") {
 			t.Error("a note is valid for another address or machine")
 		}
 	})

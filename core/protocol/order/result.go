@@ -16,7 +16,7 @@ import (
 //
 // The signature covers the order's ID, its digest and the exit code, so it is valid for no other command. The challenge
 // derives from the salt of a batch's member, which is fresh and travels only in the encrypted order. An HMAC with it
-// therefore shows the submitter that a key is the machine's, even against somebody who has the address and the plane.
+// therefore shows the submitter that a key is the machine's, even against somebody who has the audience and key and the plane.
 type Ticket struct {
 	Digest    string `json:"digest"`
 	Challenge string `json:"challenge,omitempty"` // empty if the order is no member of a batch
@@ -27,7 +27,7 @@ type Ticket struct {
 const ticketDigits = 32
 
 // Ticket returns the ticket of an order. "content" is what was encrypted: the order's text, or a Batch.Member.
-func (a Address) Ticket(o *wire.Order, content []byte) (Ticket, error) {
+func (a AudienceKey) Ticket(o *wire.Order, content []byte) (Ticket, error) {
 	digest, err := a.content(o)
 	t := Ticket{Digest: digest[:ticketDigits]}
 	if IsMember(content) {

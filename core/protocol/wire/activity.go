@@ -37,7 +37,7 @@ type Actor struct {
 const (
 	ActivitySession = "session"
 	ActivityOrder   = "order"
-	ActivityMeeting = "meeting"
+	ActivityRelay   = "meeting"
 	ActivityAttach  = "attach" // to another person's session
 	ActivitySignal  = "signal"
 	ActivityCopy    = "copy"

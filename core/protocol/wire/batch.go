@@ -191,8 +191,8 @@ type OrderSupport struct {
 	WithoutPhases []string `json:"without_phases"`
 	// WithoutPuts does the same for FeatureDepotPuts.
 	WithoutPuts []string `json:"without_puts"`
-	// WithoutMeetings does the same for FeatureMeetings.
-	WithoutMeetings []string `json:"without_meetings"`
+	// WithoutRelays does the same for FeatureRelays.
+	WithoutRelays []string `json:"without_meetings"`
 	// WithoutReleases does the same for FeatureReleases.
 	WithoutReleases []string `json:"without_releases"`
 	// WithoutWindows does the same for FeatureWindows.
@@ -207,7 +207,7 @@ type OrderSupport struct {
 func (s *OrderSupport) ownField(feature string) *[]string {
 	return map[string]*[]string{
 		FeatureBatches: &s.Older, FeaturePhases: &s.WithoutPhases, FeatureDepotPuts: &s.WithoutPuts,
-		FeatureMeetings: &s.WithoutMeetings, FeatureReleases: &s.WithoutReleases, FeatureWindows: &s.WithoutWindows,
+		FeatureRelays: &s.WithoutRelays, FeatureReleases: &s.WithoutReleases, FeatureWindows: &s.WithoutWindows,
 	}[feature]
 }
 

@@ -60,13 +60,13 @@ type RotateRequest struct {
 	Join *Joining `json:"join,omitempty"`
 }
 
-// MaxSealedAddress limits a sealed order address, in bytes.
-const MaxSealedAddress = 512
+// MaxSealedAudienceKey limits a sealed order audience and key, in bytes.
+const MaxSealedAudienceKey = 512
 
 // Joining is what a machine that was admitted in advance tells the plane about itself (R7).
 type Joining struct {
 	InstallationDigest string `json:"installation_digest"` // replaces AdmitRequest.InstallationDigest
-	SealedAddress      []byte `json:"sealed_address"`      // the order address; only the admitting computer can open it
+	SealedAudienceKey  []byte `json:"sealed_address"`      // the order audience and key; only the admitting computer can open it
 }
 
 // RotateAnswer confirms that the plane accepts the new generation.

@@ -76,8 +76,8 @@ type EnrollRequest struct {
 	CredentialDigest   string       `json:"credential_digest"`   // SHA-256 of the credential's secret
 	PollDigest         string       `json:"poll_digest"`         // SHA-256 of the poll secret
 	Report             EnrollReport `json:"report"`
-	// SealedAddress is the machine's order address, sealed with the secret part of a long code. Older planes ignore it.
-	SealedAddress []byte `json:"sealed_address,omitempty"`
+	// SealedAudienceKey is the machine's order audience and key, sealed with the secret part of a long code. Older planes ignore it.
+	SealedAudienceKey []byte `json:"sealed_address,omitempty"`
 }
 
 // EnrollReport is what a machine says about itself before a person approves it. It
@@ -95,12 +95,12 @@ type EnrollReport struct {
 // EnrollAnswer answers an EnrollRequest. The code only identifies the request. It grants no
 // access.
 type EnrollAnswer struct {
-	Code         string  `json:"code"` // formatted by ShowCode
-	URL          string  `json:"url"`  // the web page where a person enters the code; the URL does not contain the code
-	ExpiresAt    Time    `json:"expires_at"`
-	ExpiresS     float64 `json:"expires_s"`               // the time until ExpiresAt
-	PollS        float64 `json:"poll_s"`                  // the time to wait between two polls
-	KeepsAddress bool    `json:"keeps_address,omitempty"` // the plane has stored EnrollRequest.SealedAddress
+	Code             string  `json:"code"` // formatted by ShowCode
+	URL              string  `json:"url"`  // the web page where a person enters the code; the URL does not contain the code
+	ExpiresAt        Time    `json:"expires_at"`
+	ExpiresS         float64 `json:"expires_s"`               // the time until ExpiresAt
+	PollS            float64 `json:"poll_s"`                  // the time to wait between two polls
+	KeepsAudienceKey bool    `json:"keeps_address,omitempty"` // the plane has stored EnrollRequest.SealedAudienceKey
 }
 
 // Values of EnrollPollAnswer.Status. Denied, expired and unknown enrollments have no status: they all get an
@@ -146,13 +146,13 @@ const (
 
 // Enrollment describes a machine that waits for approval.
 type Enrollment struct {
-	Schema        string       `json:"schema"`
-	Code          string       `json:"code"`
-	Unproven      bool         `json:"unproven"` // always true, as a reminder that Report is unverified
-	Report        EnrollReport `json:"report"`
-	RequestedAt   Time         `json:"requested_at"`
-	ExpiresAt     Time         `json:"expires_at"`
-	SealedAddress []byte       `json:"sealed_address,omitempty"` // from the EnrollRequest
+	Schema            string       `json:"schema"`
+	Code              string       `json:"code"`
+	Unproven          bool         `json:"unproven"` // always true, as a reminder that Report is unverified
+	Report            EnrollReport `json:"report"`
+	RequestedAt       Time         `json:"requested_at"`
+	ExpiresAt         Time         `json:"expires_at"`
+	SealedAudienceKey []byte       `json:"sealed_address,omitempty"` // from the EnrollRequest
 }
 
 // EnrollDenied is the value of Enrolled.Status after a denial.

@@ -15,8 +15,8 @@ const (
 	FeaturePlugins = "plugins"
 	// FeatureDepotPuts means that an agent understands DepotGrant.Puts.
 	FeatureDepotPuts = "depot_puts"
-	// FeatureMeetings means that an agent understands Order.Meeting, or that a plane accepts OrderSubmission.Meeting.
-	FeatureMeetings = "meetings"
+	// FeatureRelays means that an agent understands Order.Relay, or that a plane accepts OrderSubmission.Relay.
+	FeatureRelays = "meetings"
 	// FeatureTeamChain means that an agent verifies the chain of a team's lists, and sends a TeamReport.
 	FeatureTeamChain = "team_chain"
 	// FeatureAccess means that an agent knows SignerLimits.On and Fetch, or that a plane knows AccessRequest and RoleLimited.
@@ -74,7 +74,7 @@ var features = []struct {
 	{FeatureAdmissions, inPlane},
 	{FeatureDepotPuts, inAgent | inOrders},
 	{FeatureHealth, inAgent},
-	{FeatureMeetings, inAgent | inPlane | inOrders},
+	{FeatureRelays, inAgent | inPlane | inOrders},
 	{FeatureTeamChain, inAgent},
 	{FeatureProofs, inAgent | inPlane | inAllReplicas},
 	{FeatureReleases, inAgent | inPlane | inOrders | inAllReplicas},

@@ -39,28 +39,28 @@ const (
 // Machine is what the plane knows about one machine. Presence, lifecycle and
 // readiness are three separate facts. They are never combined into one.
 type Machine struct {
-	Schema         string            `json:"schema,omitempty"`
-	ID             string            `json:"id"`
-	Name           string            `json:"name"`  // the display name
-	Owner          string            `json:"owner"` // a person's name
-	Labels         map[string]string `json:"labels"`
-	Presence       string            `json:"presence"`
-	LastCheck      *Time             `json:"last_check"`
-	LastCheckAgeS  *float64          `json:"last_check_age_s"` // measured by the plane's clock; null before the first check
-	IntervalS      float64           `json:"interval_s"`       // the interval at which the machine sends checks
-	Lifecycle      MachineLifecycle  `json:"lifecycle"`
-	Readiness      MachineReadiness  `json:"readiness"`
-	Accepting      bool              `json:"accepting"` // present, running, ready, and not suspected to be a clone
-	Credential     MachineCredential `json:"credential"`
-	Agent          MachineAgent      `json:"agent"`
-	Admission      *MachineAdmission `json:"admission,omitempty"`      // set until a machine that was admitted in advance has joined
-	SealedAddress  []byte            `json:"sealed_address,omitempty"` // see Joining; only in the answer to GET /v1/machines/{id}
-	Orders         MachineOrders     `json:"orders"`
-	Requests       MachineRequests   `json:"requests"`
-	CloneSuspected bool              `json:"clone_suspected"`    // two machines seem to share this identity (R28)
-	Capacity       *Capacity         `json:"capacity,omitempty"` // omitted if the last check did not report it
-	Facts          map[string]string `json:"facts,omitempty"`    // what the machine said about itself; nobody has verified it (R44)
-	Releases       []MachineRelease  `json:"releases,omitempty"` // the versions that the machine says it has, sorted by name
+	Schema            string            `json:"schema,omitempty"`
+	ID                string            `json:"id"`
+	Name              string            `json:"name"`  // the display name
+	Owner             string            `json:"owner"` // a person's name
+	Labels            map[string]string `json:"labels"`
+	Presence          string            `json:"presence"`
+	LastCheck         *Time             `json:"last_check"`
+	LastCheckAgeS     *float64          `json:"last_check_age_s"` // measured by the plane's clock; null before the first check
+	IntervalS         float64           `json:"interval_s"`       // the interval at which the machine sends checks
+	Lifecycle         MachineLifecycle  `json:"lifecycle"`
+	Readiness         MachineReadiness  `json:"readiness"`
+	Accepting         bool              `json:"accepting"` // present, running, ready, and not suspected to be a clone
+	Credential        MachineCredential `json:"credential"`
+	Agent             MachineAgent      `json:"agent"`
+	Admission         *MachineAdmission `json:"admission,omitempty"`      // set until a machine that was admitted in advance has joined
+	SealedAudienceKey []byte            `json:"sealed_address,omitempty"` // see Joining; only in the answer to GET /v1/machines/{id}
+	Orders            MachineOrders     `json:"orders"`
+	Requests          MachineRequests   `json:"requests"`
+	CloneSuspected    bool              `json:"clone_suspected"`    // two machines seem to share this identity (R28)
+	Capacity          *Capacity         `json:"capacity,omitempty"` // omitted if the last check did not report it
+	Facts             map[string]string `json:"facts,omitempty"`    // what the machine said about itself; nobody has verified it (R44)
+	Releases          []MachineRelease  `json:"releases,omitempty"` // the versions that the machine says it has, sorted by name
 }
 
 // MachineLifecycle describes agentd on the machine. The plane derives State from the machine's last

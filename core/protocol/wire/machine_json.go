@@ -31,8 +31,8 @@ func (m *Machine) AppendJSON(to []byte) []byte {
 	if a := m.Admission; a != nil {
 		b = b.time(`,"admission":{"expires_at":`, &a.ExpiresAt).bool(`,"expired":`, a.Expired).raw("}")
 	}
-	if len(m.SealedAddress) > 0 {
-		b = b.raw(`,"sealed_address":`).unusual(m.SealedAddress)
+	if len(m.SealedAudienceKey) > 0 {
+		b = b.raw(`,"sealed_address":`).unusual(m.SealedAudienceKey)
 	}
 
 	b = b.int(`,"orders":{"waiting":`, int64(m.Orders.Waiting)).int(`,"running":`, int64(m.Orders.Running))

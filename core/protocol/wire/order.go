@@ -74,8 +74,8 @@ type Order struct {
 	// Window is the part of the machine's day in which the order can start. An agent without FeatureWindows refuses the order.
 	Window DailyWindow `json:"window,omitzero"`
 
-	// Meeting, if set, replaces the command. An agent without FeatureMeetings refuses the order.
-	Meeting *OrderMeeting `json:"meeting,omitempty"`
+	// Relay, if set, replaces the command. An agent without FeatureRelays refuses the order.
+	Relay *OrderRelay `json:"meeting,omitempty"`
 
 	// An agent without FeatureReleases refuses an order with one of the next three fields.
 	Release *ReleaseMark `json:"release,omitempty"` // the version that the machine has once the order has succeeded
@@ -185,7 +185,7 @@ func (o *Order) Check() error {
 		return errOrderRepair
 	case o.Release != nil && (o.Repair || o.Replaces != ""):
 		return errOrderRelease
-	case o.Depot != nil && !o.Depot.valid(), o.Meeting != nil && !o.validMeeting():
+	case o.Depot != nil && !o.Depot.valid(), o.Relay != nil && !o.validRelay():
 		return errOrder
 	}
 	for _, a := range o.Argv {

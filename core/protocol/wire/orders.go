@@ -32,8 +32,8 @@ type OrderSubmission struct {
 	Replaces        string `json:"replaces,omitempty"` // the digest of Order.Replaces
 	WorkspaceDigest string `json:"lane,omitempty"`     // the digest of Order.Workspace; orders with the same digest run one after another
 	Alone           bool   `json:"alone,omitempty"`
-	// Meeting is true if the order has an Order.Meeting. Repair is then set too.
-	Meeting bool `json:"meeting,omitempty"`
+	// Relay is true if the order has an Order.Relay. Repair is then set too.
+	Relay bool `json:"meeting,omitempty"`
 	// The next four fields repeat those of Order, so that the plane knows when to hand the order out. Only
 	// PathBatches accepts them. InTurn can be set for an agent that does not know Order.InTurn.
 	InTurn    bool        `json:"in_turn,omitempty"`
@@ -214,8 +214,8 @@ type OrderRecord struct {
 	Repair    bool        `json:"repair,omitempty"`
 	NotBefore *Time       `json:"not_before,omitempty"`
 	Window    DailyWindow `json:"window,omitempty"`
-	// Meeting means that the order holds a meeting, from StartedAt to EndedAt.
-	Meeting bool `json:"meeting,omitempty"`
+	// Relay means that the order holds a relay, from StartedAt to EndedAt.
+	Relay bool `json:"meeting,omitempty"`
 	// Stop is empty unless a person has asked to end the running order. It is then StopSent, StopAccepted, or the
 	// code with which the machine refused, such as OrderSignerUnknown.
 	Stop string `json:"stop,omitempty"`
@@ -278,9 +278,9 @@ func (o *OrderRecord) MayHaveRun() bool { return o.Code == OrderPlaneRestored }
 // Succeeded reports whether the command has run to its end with exit code 0.
 func (o *OrderRecord) Succeeded() bool { return o.State == OrderDone && o.Exit != nil && *o.Exit == 0 }
 
-// Failed reports whether the order has ended without success, and was not cancelled. A meeting never fails.
+// Failed reports whether the order has ended without success, and was not cancelled. A relay never fails.
 func (o *OrderRecord) Failed() bool {
-	return OrderEnded(o.State) && o.State != OrderCancelled && !o.Succeeded() && !o.Meeting
+	return OrderEnded(o.State) && o.State != OrderCancelled && !o.Succeeded() && !o.Relay
 }
 
 // Orders answers GET /v1/orders.
@@ -302,7 +302,7 @@ type OrderFilter struct {
 	Batch      string // a batch ID; selects the current order of each machine in the batches with this ID
 	Failed     bool   // selects the orders that have failed, unless a retry has succeeded
 	EndedSince Time   // selects the orders that ended at this time or later; the parameter is "ended_since"
-	Meetings   bool   // selects the meetings that have begun; only a plane with FeatureMeetings accepts it
+	Relays     bool   // selects the relays that have begun; only a plane with FeatureRelays accepts it
 	Unresolved bool   // selects the failed orders that need attention; only a plane with FeatureDismissals accepts it
 	After      string // the pagination cursor: Orders.Next from the previous page
 }

@@ -198,7 +198,7 @@ const (
 	KindUpdate  = "update"  // of the agent
 	KindSigners = "signers" // a change of signers, or a team's list
 	KindUpkeep  = "upkeep"  // other work on the agent
-	KindMeeting = "meeting"
+	KindRelay   = "meeting"
 )
 
 // IsUpkeepKind reports whether the orders of a batch of this kind maintain the agent itself. See Order.IsUpkeep.

@@ -111,8 +111,8 @@ type Session struct {
 	// because arguments can contain secrets. It is also omitted for shells, and by older agents.
 	Argv    []string `json:"argv,omitempty"`
 	ArgvCut bool     `json:"argv_cut,omitempty"` // Argv was truncated because the command is very long
-	// Person is set for a meeting, and for the sessions that were started over it. It names the person who asked for the
-	// meeting, or else that person's key.
+	// Person is set for a relay, and for the sessions that were started over it. It names the person who asked for the
+	// relay, or else that person's key.
 	Person string `json:"person,omitempty"`
 	// By is the person who has started the session. Older agents omit it.
 	By Actor `json:"by,omitzero"`

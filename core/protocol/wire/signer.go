@@ -42,7 +42,7 @@ type SignerLimits struct {
 	View     bool   `json:"view,omitempty"` // the key reads states at the plane, and signs nothing
 }
 
-// MachineTag names a machine in SignerLimits.On, given its audience or its whole address for orders. The plane chooses a
+// MachineTag names a machine in SignerLimits.On, given its audience alone or with its encryption key. The plane chooses a
 // machine's ID and can change its labels, but has no part in the audience. The tag does not reveal the audience.
 func MachineTag(address string) string {
 	audience, _, _ := strings.Cut(address, ".")
@@ -97,7 +97,7 @@ func (s Signer) NeedsAccess() bool {
 	return l != nil && (len(l.Fetch)+len(l.On) > 0 || l.View)
 }
 
-// CountsOn reports whether the key has its rights on the machine with this audience or address for orders.
+// CountsOn reports whether the key has its rights on the machine with this audience, given alone or with the encryption key.
 func (s Signer) CountsOn(address string) bool {
 	return s.Limits == nil || len(s.Limits.On) == 0 || slices.Contains(s.Limits.On, MachineTag(address))
 }

@@ -59,7 +59,7 @@ func (s Spec) Over(ctx context.Context, c *command.Call, pace Pace, machines []l
 
 // wouldDo is the Do function for a dry run. It describes the action without connecting.
 func (s *Selection) wouldDo(_ context.Context, o *One) (Outcome, error) {
-	if s.Spec.Linked && o.Link == nil && !cmdflags.MeetingOptionsOf(o.Call.Call).ViaDepot {
+	if s.Spec.Linked && o.Link == nil && !cmdflags.RelayOptionsOf(o.Call.Call).ViaDepot {
 		return Outcome{}, NoDestination(o.Call, o.Machine)
 	}
 	words := "would " + s.Spec.Does

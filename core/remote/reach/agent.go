@@ -83,7 +83,7 @@ type Person interface {
 	Agrees(ctx context.Context, reason, action string) bool
 }
 
-// Attend tells the target that a person waits, so that it replaces a meeting that has run out.
+// Attend tells the target that a person waits, so that it replaces a relay that has run out.
 func (a *Agent) Attend(p Person) {
 	if t, canRenew := a.Target.(interface{ Attend(Person) }); canRenew {
 		t.Attend(p)

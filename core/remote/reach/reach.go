@@ -25,7 +25,7 @@ import (
 // OverLinks returns a Reach that connects to machines using the links stored on this computer.
 func OverLinks() Reach {
 	s := &server{resolver: localstate.SSHResolver}
-	return Reach{Find: fanout.Linked, Open: s.link, OpenMeeting: s.meet}
+	return Reach{Find: fanout.Linked, Open: s.link, OpenRelay: s.meet}
 }
 
 // server is a reference-counted handle to the mux, shared by all of a command's targets.
@@ -144,7 +144,7 @@ func (s *server) link(ctx context.Context, c *factory.Call, m lookup.Machine) (T
 }
 
 // meet returns a Target that reaches m at a depot.
-func (s *server) meet(ctx context.Context, c *factory.Call, m lookup.Machine, pass *wire.MeetingPass) (Target, error) {
+func (s *server) meet(ctx context.Context, c *factory.Call, m lookup.Machine, pass *wire.RelayPass) (Target, error) {
 	p, err := c.Factory.Plane()
 	if err != nil {
 		return nil, err
@@ -153,7 +153,7 @@ func (s *server) meet(ctx context.Context, c *factory.Call, m lookup.Machine, pa
 	if err != nil {
 		return nil, err
 	}
-	hello := mux.Hello{Key: pass.Place.Name, Host: m.Label() + " (meeting)", Plane: p.URL(), Machine: m.ID, Meeting: pass}
+	hello := mux.Hello{Key: pass.Place.Name, Host: m.Label() + " (meeting)", Plane: p.URL(), Machine: m.ID, Relay: pass}
 	return &linked{server: s, host: host, m: m, stderr: c.Stderr, hello: hello}, nil
 }
 
@@ -170,7 +170,7 @@ func explainRoute(c *command.Call, route *sshconfig.Chain) {
 	}
 }
 
-// linked is a Target that connects to a machine over its SSH link, or at a meeting.
+// linked is a Target that connects to a machine over its SSH link, or at a relay.
 type linked struct {
 	server   *server
 	host     Connector
@@ -180,8 +180,8 @@ type linked struct {
 	resolver sshconfig.Resolver
 	stderr   *command.Text
 	explain  func(error) error // see Explain
-	note     func(error)       // records the outcome of a request over a link; nil at a meeting
-	call     *factory.Call     // nil at a meeting
+	note     func(error)       // records the outcome of a request over a link; nil at a relay
+	call     *factory.Call     // nil at a relay
 	mayAsk   bool              // see passSudo
 
 	mu    sync.Mutex
@@ -350,5 +350,5 @@ func ForClient(b Behalf, p sshconfig.Person) Reach {
 		r.Person = &p
 		return r
 	}}
-	return Reach{Find: fanout.Linked, Open: s.link, OpenMeeting: s.meet, Behalf: b}
+	return Reach{Find: fanout.Linked, Open: s.link, OpenRelay: s.meet, Behalf: b}
 }

@@ -36,8 +36,8 @@ type Reach struct {
 	Find fanout.Find
 	// Open prepares the connection to the agent of one machine.
 	Open func(ctx context.Context, c *factory.Call, m lookup.Machine) (Target, error)
-	// OpenMeeting is like Open, for a machine that waits at a depot. Package relay calls it.
-	OpenMeeting func(ctx context.Context, c *factory.Call, m lookup.Machine, pass *wire.MeetingPass) (Target, error)
+	// OpenRelay is like Open, for a machine that waits at a depot. Package relay calls it.
+	OpenRelay func(ctx context.Context, c *factory.Call, m lookup.Machine, pass *wire.RelayPass) (Target, error)
 	// Behalf is set only when the mux runs a command for another fleet process. It represents that process.
 	Behalf Behalf
 }

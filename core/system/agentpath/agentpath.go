@@ -107,7 +107,7 @@ const (
 	ReleaseFilesDir    = "release-files"   // the archives of the current and previous versions
 	SkippedVersionFile = "held"            // names a failed or rolled-back version, which automatic updates skip
 	GuardFile          = "guard"           // the script that the service runs around agentd; see package crashguard
-	NoMeetingsFile     = "no-meetings"     // while this file exists, the machine refuses meetings
+	NoRelaysFile       = "no-meetings"     // while this file exists, the machine refuses relays
 	ActivityFile       = "activity.jsonl"  // who has done what; see package activitylog
 	SudoFile           = "through-sudo"    // people come through sudo, so the team's keys stay out of root's authorized_keys
 	ListenFile         = "listen"          // the loopback address of the agent's API, if it has one

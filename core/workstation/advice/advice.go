@@ -37,7 +37,7 @@ type Facts struct {
 	OpenOrders    map[string][]wire.OrderRecord
 	Rotations     map[string]wire.MaterialRotation // by the keys of Overview.Stragglers
 	Tokens        []wire.Token
-	CanMeet       bool // a built-in depot reaches the machines without a link
+	CanRelay      bool // a built-in depot reaches the machines without a link
 	HasDepot      bool
 	Usage         *depot.Usage
 	Team          *Team // nil without a team

@@ -143,7 +143,7 @@ func (f *Facts) absent(m subject) (steps []remedy.Step) {
 		remove.Text = "another machine has replaced it"
 		return []remedy.Step{remove}
 	}
-	changes := func(o wire.OrderRecord) bool { return o.State == wire.OrderRunning && !o.Meeting }
+	changes := func(o wire.OrderRecord) bool { return o.State == wire.OrderRunning && !o.Relay }
 	if i := slices.IndexFunc(f.OpenOrders[m.ID], changes); i >= 0 {
 		order := m.arg + "/" + word(f.OpenOrders[m.ID][i].ID)
 		steps = append(steps, remedy.Look("it went offline during an order; the order's --undo, if any, may bring it back", "order", "show", order))
@@ -208,7 +208,7 @@ func (f *Facts) neverChecked(m subject) []remedy.Step {
 }
 
 // canConnect reports whether a command gets to the machine's agent, over SSH or through the built-in depot.
-func (f *Facts) canConnect(m subject) bool { return m.host != "" || f.CanMeet }
+func (f *Facts) canConnect(m subject) bool { return m.host != "" || f.CanRelay }
 
 // connecting returns the arguments for a command that connects to the machine. Without a link, it adds --via-depot,
 // because fleet relays automatically only in a terminal.
@@ -323,7 +323,7 @@ func (f *Facts) stuck(m subject) []remedy.Step {
 	var oldest *wire.OrderRecord
 	for _, o := range slices.Backward(f.OpenOrders[m.ID]) {
 		switch {
-		case o.Meeting:
+		case o.Relay:
 		case o.Code == wire.OrderSurvivors:
 			return append(steps, remedy.Remove("the agent cannot kill the processes of "+o.ID+"; to reboot", "run", m.id, "--repair", "--", "sh", "-c", "reboot || sudo -n reboot").
 				By(m.who).Destroying("any unfinished work running on "+m.arg))

@@ -21,7 +21,7 @@ const codeNotJoined = "not_joined"
 // machine has not joined yet.
 func (f *Finder) OpenAdmitted(ctx context.Context, machine string) error {
 	m := lookup.Machine{ID: machine}
-	known, err := f.Plane.Machines().Address(m.ID)
+	known, err := f.Plane.Machines().AudienceKey(m.ID)
 	if err == nil && known.Value == "" {
 		_, err = f.openAdmitted(ctx, m, known)
 	}
@@ -40,7 +40,7 @@ func (f *Finder) OpenAdmitted(ctx context.Context, machine string) error {
 // plane can neither read nor replace it. openAdmitted fetches, verifies and stores that key. If a team's machine has
 // not joined yet, it returns the admission's one-time key instead, without storing it. If there is no admission, or the
 // plane has no key, it returns "known" unchanged.
-func (f *Finder) openAdmitted(ctx context.Context, m lookup.Machine, known localstate.Address) (localstate.Address, error) {
+func (f *Finder) openAdmitted(ctx context.Context, m lookup.Machine, known localstate.AudienceKey) (localstate.AudienceKey, error) {
 	kept, err := f.Plane.Admissions().Get(m.ID)
 	if err != nil {
 		return known, err
@@ -60,17 +60,17 @@ func (f *Finder) openAdmitted(ctx context.Context, m lookup.Machine, known local
 			WithSteps(remedy.Remove("before you admit the machine again", "delete", m.ID).
 				Destroying("the machine's labels, waiting orders and access"))
 	case row.Admission != nil && oneTime.Signing != "":
-		known.Value = oneTime.Address.String()
+		known.Value = oneTime.AudienceKey.String()
 		return known, nil
 	case row.Admission != nil:
 		return known, fault.New(fault.Refused, codeNotJoined, "%s has not joined yet, so it has no encryption key for orders", m.Label()).
 			WithSteps(remedy.Look("", "wait", name, "--for", "present"))
-	case len(row.SealedAddress) == 0:
+	case len(row.SealedAudienceKey) == 0:
 		return known, nil
 	}
-	own, err := oneTime.OpenKeys(m.ID, row.SealedAddress)
+	own, err := oneTime.OpenKeys(m.ID, row.SealedAudienceKey)
 	if err != nil && !kept.Secret.Empty() { // the admission had no one-time keys, or an older agent ignored them
-		own.Address, err = join.Opener(kept).OpenAddress(m.ID, row.SealedAddress)
+		own.AudienceKey, err = join.Opener(kept).OpenAudienceKey(m.ID, row.SealedAudienceKey)
 	}
 	if err != nil && kept.Secret.Empty() && !slices.Contains(row.Agent.Answers, wire.FeatureProofs) {
 		return known, fault.New(fault.Refused, tooold.CodeAgent, "%s joined with an agent that is too old to share its encryption key with the team", m.Label()).
@@ -88,8 +88,8 @@ func (f *Finder) openAdmitted(ctx context.Context, m lookup.Machine, known local
 			return known, err
 		}
 	}
-	known.Value = own.Address.String()
-	if err := f.Plane.Machines().KeepAddress(m.ID, known); err != nil {
+	known.Value = own.AudienceKey.String()
+	if err := f.Plane.Machines().KeepAudienceKey(m.ID, known); err != nil {
 		return known, err
 	}
 	return known, f.Plane.Admissions().Forget(m.ID)
@@ -106,9 +106,9 @@ func (p *Plan) markUnjoined(ctx context.Context) {
 		if !a.older || a.Link != nil {
 			return false
 		}
-		address, err := p.by.findAddress(ctx, a.Machine) // findAddresses reports the errors
+		audienceKey, err := p.by.findAudienceKey(ctx, a.Machine) // findAudienceKeys reports the errors
 		notJoined := fault.CodeOf(err) == codeNotJoined
-		if notJoined || (err == nil && p.by.isNewcomer(ctx, a.ID, address)) {
+		if notJoined || (err == nil && p.by.isNewcomer(ctx, a.ID, audienceKey)) {
 			a.older = false
 			a.lacks = nil
 			a.withoutPuts = nil
@@ -127,8 +127,8 @@ func (p *Plan) markUnjoined(ctx context.Context) {
 
 // isNewcomer reports whether a machine that the plane reports as too old is really just new and has not checked in yet.
 // The evidence is that we have a one-time key or a signing key for it, which old agents do not support.
-func (c *Client) isNewcomer(ctx context.Context, machine string, address order.Address) bool {
-	if oneTime, err := c.Plane.Admissions().OneTimeKeys(machine); err == nil && address == oneTime.Address {
+func (c *Client) isNewcomer(ctx context.Context, machine string, audienceKey order.AudienceKey) bool {
+	if oneTime, err := c.Plane.Admissions().OneTimeKeys(machine); err == nil && audienceKey == oneTime.AudienceKey {
 		return true
 	}
 	if key, err := c.Plane.Machines().Key(machine); err != nil || key == "" {

@@ -72,12 +72,12 @@ func (m *TeamRecords) readRights(p *localstate.Plane, of *teamRecord, machines [
 		if err != nil {
 			return rights, err
 		}
-		address, err := p.Machines().Address(machine.ID)
+		audienceKey, err := p.Machines().AudienceKey(machine.ID)
 		if err != nil {
 			return rights, err
 		}
 		rights.inTeam[machine.ID] = listed.ID != ""
-		if rights.key != nil && !rights.key.CountsOn(address.Value) {
+		if rights.key != nil && !rights.key.CountsOn(audienceKey.Value) {
 			rights.outside = append(rights.outside, machine.Label())
 		}
 	}

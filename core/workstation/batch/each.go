@@ -36,12 +36,12 @@ type EachSource func(EachReceiver) (*wire.OrderEach, error)
 
 // EachReceiver describes the machine for which an EachSource must produce a file.
 type EachReceiver struct {
-	Name    string
-	Labels  map[string]string // as the team has signed them
-	Address order.Address
+	Name        string
+	Labels      map[string]string // as the team has signed them
+	AudienceKey order.AudienceKey
 	// OneTime is the one-time encryption key from the machine's admission file, if the team still records it.
-	OneTime order.Address
-	// Unjoined is set if the machine has not joined yet and the user did not pass --with-each. Address is then the
+	OneTime order.AudienceKey
+	// Unjoined is set if the machine has not joined yet and the user did not pass --with-each. AudienceKey is then the
 	// admission's key, which anyone with the admission file has. A source must return this error instead of encrypting
 	// a file for that key.
 	Unjoined error
@@ -124,15 +124,15 @@ func (d EachDir) Source(as wire.Exact) EachSource {
 		if err != nil {
 			return nil, err
 		}
-		digest := hmac.New(sha256.New, []byte(to.Address.Audience))
+		digest := hmac.New(sha256.New, []byte(to.AudienceKey.Audience))
 		digest.Write(archive)
-		return SealEach(as, archive, hex.EncodeToString(digest.Sum(nil)), to.Address)
+		return SealEach(as, archive, hex.EncodeToString(digest.Sum(nil)), to.AudienceKey)
 	}
 }
 
 // SealEach encrypts the archive of a per-machine file with its machine's encryption key.
-func SealEach(as wire.Exact, archive []byte, digest string, address order.Address) (*wire.OrderEach, error) {
-	sealed, err := depot.Seal([]string{address.Recipient}, archive)
+func SealEach(as wire.Exact, archive []byte, digest string, audienceKey order.AudienceKey) (*wire.OrderEach, error) {
+	sealed, err := depot.Seal([]string{audienceKey.EncryptionKey}, archive)
 	return &wire.OrderEach{Name: as, Digest: digest, Sealed: sealed}, err
 }
 
@@ -161,7 +161,7 @@ func (p *Plan) addEach() {
 func (c *Client) addSecrets(a *Addressee) error {
 	switch {
 	case a.job.Each != nil:
-		to, err := c.ReceiverOf(a.Machine, a.address, a.job.WithEach)
+		to, err := c.ReceiverOf(a.Machine, a.audienceKey, a.job.WithEach)
 		if err == nil {
 			a.each, err = a.job.Each(to)
 		}
@@ -228,9 +228,9 @@ func noteWithheld(progress Printer, addressees []*Addressee) {
 
 // ReceiverOf describes a machine for an EachSource. It returns an error if the machine's identity is in doubt: it is
 // unconfirmed, or its name is ambiguous or differs at the plane. "withEach" is true if the user passed --with-each.
-func (c *Client) ReceiverOf(m lookup.Machine, address order.Address, withEach bool) (EachReceiver, error) {
+func (c *Client) ReceiverOf(m lookup.Machine, audienceKey order.AudienceKey, withEach bool) (EachReceiver, error) {
 	p := c.Plane
-	to := EachReceiver{Address: address}
+	to := EachReceiver{AudienceKey: audienceKey}
 	var err error
 	if to.Name, err = knownName(p, m); err != nil {
 		return to, err
@@ -242,8 +242,8 @@ func (c *Client) ReceiverOf(m lookup.Machine, address order.Address, withEach bo
 		return to, err
 	}
 	oneTime, err := p.Admissions().OneTimeKeys(m.ID)
-	to.OneTime = oneTime.Address
-	if !withEach && address == oneTime.Address {
+	to.OneTime = oneTime.AudienceKey
+	if !withEach && audienceKey == oneTime.AudienceKey {
 		to.Unjoined = fault.New(fault.Refused, orderspec.CodeWithheld, "no order was created because anyone with the admission file could read the --each file").
 			WithSteps(remedy.Fix("wait until the machine has joined, or accept the risk with --with-each"))
 	}
@@ -253,7 +253,7 @@ func (c *Client) ReceiverOf(m lookup.Machine, address order.Address, withEach bo
 // knownName returns the name that selects a machine's per-machine file. It fails unless this workstation and the plane
 // agree on the name, and no other machine in the team has it.
 func knownName(p *localstate.Plane, m lookup.Machine) (string, error) {
-	known, err := p.Machines().Address(m.ID)
+	known, err := p.Machines().AudienceKey(m.ID)
 	if err != nil {
 		return "", err
 	}

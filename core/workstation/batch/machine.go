@@ -27,7 +27,7 @@ func (f *Finder) OrderMachine(ctx context.Context, word string) (string, error) 
 // machineForOrders resolves a MACHINE argument at the plane. A token that has only the scope "order" cannot look up
 // machines. With such a token, the argument must be an exact name or ID that this workstation knows.
 func machineForOrders(ctx context.Context, p *localstate.Plane, client *planeclient.Client, word string) (lookup.Machine, error) {
-	l, addressed, local := p.Machines().FindAddressed(word)
+	l, addressed, local := p.Machines().FindWithAudienceKey(word)
 	// If this workstation knows the name, require an exact match, so that the plane cannot treat the name as a prefix of
 	// another machine's name (R37).
 	m, err := lookup.AtPlane(ctx, client, word, addressed || local != nil)
@@ -64,7 +64,7 @@ func (f *Finder) FindMachine(ctx context.Context, word string) (lookup.Machine, 
 	if err != nil {
 		return m, err
 	}
-	a, err := f.Plane.Machines().Address(m.ID)
+	a, err := f.Plane.Machines().AudienceKey(m.ID)
 	if err != nil {
 		return m, err
 	}

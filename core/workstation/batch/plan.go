@@ -91,7 +91,7 @@ type Addressee struct {
 	Err error
 
 	job            *Job
-	address        order.Address
+	audienceKey    order.AudienceKey
 	older          bool              // the agent or the plane predates batches
 	lacks          planeclient.Lacks // the features that the agent is missing
 	each           *wire.OrderEach
@@ -157,7 +157,7 @@ func (c *Client) Prepare(ctx context.Context, r Request) (*Plan, error) {
 	if err := checkAgents(p.Addressees); err != nil {
 		return nil, c.Plane.Membership().OrPull(fault.Of(err))
 	}
-	if err := c.findAddresses(ctx, p.Addressees); err != nil {
+	if err := c.findAudienceKeys(ctx, p.Addressees); err != nil {
 		return nil, err
 	}
 	p.checkWindows(time.Now())

@@ -224,7 +224,7 @@ func (f *Finder) LaterBatches(ctx context.Context, b *wire.Batch, retry Request)
 	for _, filter := range filters {
 		err := f.Results.EachOrder(ctx, filter, func(o wire.OrderRecord, _ int) error {
 			own := o.Batch == b.ID && o.Submitter == b.Submitter
-			if unseen[o.Machine] && !own && !o.Meeting && o.StartedAt != nil { // orders arrive newest first
+			if unseen[o.Machine] && !own && !o.Relay && o.StartedAt != nil { // orders arrive newest first
 				delete(unseen, o.Machine)
 				name := o.Submitter + ":" + cmp.Or(o.Batch, o.ID)
 				later[name] = append(later[name], phrase.MachineName(o.MachineName, o.Machine))

@@ -14,7 +14,7 @@ import (
 // seal encrypts the signed order for its machine.
 func (a *Addressee) seal() (*wire.OrderSubmission, error) {
 	content := a.signed.content()
-	sealed, err := a.address.Submission(a.order, content, withLists(a.lists, a.signed.signature, len(content)))
+	sealed, err := a.audienceKey.Submission(a.order, content, withLists(a.lists, a.signed.signature, len(content)))
 	if err == nil {
 		sealed.InTurn = a.job.Work.InTurn
 		sealed.Basis = a.job.Bases[a.ID]

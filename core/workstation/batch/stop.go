@@ -34,7 +34,7 @@ func (c *Client) stopOrders(ctx context.Context, machines []lookup.Machine, orde
 				WithSteps(remedy.Look("to find its session for fleet kill", "sessions", a.Label()))
 		}
 	}
-	if err := c.findAddresses(ctx, withoutError(addressees)); err != nil {
+	if err := c.findAudienceKeys(ctx, withoutError(addressees)); err != nil {
 		return nil, err
 	}
 	now := time.Now().UTC().Truncate(time.Millisecond)
@@ -53,7 +53,7 @@ func (c *Client) stopOrders(ctx context.Context, machines []lookup.Machine, orde
 }
 
 func (a *Addressee) stopText(now time.Time) *wire.OrderStop {
-	return &wire.OrderStop{Schema: wire.SchemaStopText, Order: a.Order.ID, Machine: a.ID, Audience: a.address.Audience, SignedAt: wire.HashedTime{Time: now}}
+	return &wire.OrderStop{Schema: wire.SchemaStopText, Order: a.Order.ID, Machine: a.ID, Audience: a.audienceKey.Audience, SignedAt: wire.HashedTime{Time: now}}
 }
 
 func (c *Client) signStops(addressees []*Addressee, now time.Time) error {
@@ -78,7 +78,7 @@ func (c *Client) sendStops(ctx context.Context, addressees []*Addressee, now tim
 	stops := make([]wire.SealedStop, len(addressees))
 	for i, a := range addressees {
 		var err error
-		if stops[i], err = a.address.SealStop(a.stopText(now), a.signed.content(), a.signed.signature); err != nil {
+		if stops[i], err = a.audienceKey.SealStop(a.stopText(now), a.signed.content(), a.signed.signature); err != nil {
 			return err
 		}
 	}

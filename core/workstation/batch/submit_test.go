@@ -83,11 +83,11 @@ func newBench(t *testing.T, machines int) *bench {
 	t.Cleanup(client.Close)
 	b.machineKey = key
 	b.Client = &Client{Finder: NewFinder(plane, client, &b.notes), Key: &b.key}
-	address := order.Address{Audience: strings.Repeat("a1", 32), Recipient: key.Recipient()}
+	audienceKey := order.AudienceKey{Audience: strings.Repeat("a1", 32), EncryptionKey: key.Recipient()}
 	for i := range machines {
 		m := lookup.Machine{ID: wire.NewMachineID(), Name: fmt.Sprint("box", i)}
 		b.machines = append(b.machines, m)
-		if err := plane.Machines().KeepAddress(m.ID, localstate.Address{Value: address.String()}); err != nil {
+		if err := plane.Machines().KeepAudienceKey(m.ID, localstate.AudienceKey{Value: audienceKey.String()}); err != nil {
 			t.Fatal(err)
 		}
 	}

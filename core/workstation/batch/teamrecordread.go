@@ -168,7 +168,7 @@ func (m *TeamRecords) Recall(ctx context.Context, orders []wire.OrderRecord) {
 	}
 	var batches []string
 	for _, o := range orders {
-		if o.Batch != "" && !o.Meeting {
+		if o.Batch != "" && !o.Relay {
 			batches = append(batches, o.Batch)
 		}
 	}

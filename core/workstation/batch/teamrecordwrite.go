@@ -87,7 +87,7 @@ func (p *Plan) teamRecordOf(job *Job, sample *wire.Order, now time.Time) (*teamR
 		}
 		selected := selectedMachine{MachinePlace: wire.MachinePlace{Name: a.Name, ID: a.ID}}
 		if a.order != nil {
-			ticket, err := a.address.Ticket(a.order, nil)
+			ticket, err := a.audienceKey.Ticket(a.order, nil)
 			if err != nil {
 				return nil, err
 			}

@@ -17,8 +17,8 @@ func orderFor(a *Addressee, round int, now time.Time) *wire.Order {
 	o := work.Order(a.job.Values.Env, a.job.Values.Input, now)
 	o.ID = orderspec.OrderID(a.job.FirstOrder, round)
 	o.Machine = a.ID
-	o.Audience = a.address.Audience
-	o.Recipient = a.address.Recipient
+	o.Audience = a.audienceKey.Audience
+	o.Recipient = a.audienceKey.EncryptionKey
 	o.InTurn = work.InTurn && !a.older // an older agent does not know the field, so only the plane enforces the sequence
 	o.Each = a.each
 	if a.older && len(o.Script) > 0 {

@@ -135,7 +135,7 @@ func (p *Plan) keepTickets(addressees []*Addressee, now time.Time) {
 		if a.Order.ID == "" && (!a.lost || store.hasTicket(a.ID, id)) {
 			continue
 		}
-		ticket, err := a.address.Ticket(a.order, a.signed.content())
+		ticket, err := a.audienceKey.Ticket(a.order, a.signed.content())
 		if err != nil {
 			a.Err = err
 			continue

@@ -114,7 +114,7 @@ func TestKeyBindsLaterOrdersUntilAgentStopsSigning(t *testing.T) { // R39
 	machine := wire.NewMachineID()
 	key, _ := machinekey.Derive(secret.Of("seed"), "one")
 	learn := func(id wire.Identity) {
-		if _, err := store.plane.Machines().LearnAddress(machine, id); err != nil {
+		if _, err := store.plane.Machines().LearnAudienceKey(machine, id); err != nil {
 			t.Fatal(err)
 		}
 	}

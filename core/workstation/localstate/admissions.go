@@ -46,7 +46,7 @@ func (s Admissions) Admitted() []string {
 	var ids []string
 	shared, _ := s.plane.Entries().sharedMachines() // a later key lookup reports the error
 	for id, m := range shared {
-		if m.JoinAddress != "" && m.Address == "" {
+		if m.JoinAudienceKey != "" && m.AudienceKey == "" {
 			ids = append(ids, id)
 		}
 	}
@@ -62,7 +62,7 @@ func (s Admissions) AreShared() bool { return Exists(s.plane.file(teamChainedFil
 // NoteOneTimeKeys queues an admission's public one-time keys for the team, so that colleagues can send the machine
 // orders before it has joined.
 func (s Admissions) NoteOneTimeKeys(machine string, keys join.Keys) error {
-	return s.plane.Changes().noteForChainedTeam(TeamChange{Kind: ChangeJoin, Subject: machine, Value: keys.Address.String(), Key: keys.Signing})
+	return s.plane.Changes().noteForChainedTeam(TeamChange{Kind: ChangeJoin, Subject: machine, Value: keys.AudienceKey.String(), Key: keys.Signing})
 }
 
 // OneTimeKeys returns the keys that this workstation or a colleague recorded with NoteOneTimeKeys, or the zero value.
@@ -71,12 +71,12 @@ func (s Admissions) OneTimeKeys(machine string) (join.Keys, error) {
 	if err != nil {
 		return join.Keys{}, err
 	}
-	change := TeamChange{Kind: ChangeJoin, Subject: machine, Value: shared[machine].JoinAddress, Key: shared[machine].JoinKey}
+	change := TeamChange{Kind: ChangeJoin, Subject: machine, Value: shared[machine].JoinAudienceKey, Key: shared[machine].JoinKey}
 	if err := durable.ReadJSON(s.plane.file(teamPendingDir, change.file()), &change); err != nil || change.Value == "" {
 		return join.Keys{}, err
 	}
-	address, err := order.ParseAddress(change.Value)
-	return join.Keys{Address: address, Signing: change.Key}, err
+	audienceKey, err := order.ParseAudienceKey(change.Value)
+	return join.Keys{AudienceKey: audienceKey, Signing: change.Key}, err
 }
 
 // Keep stores the secrets for a machine.
@@ -107,7 +107,7 @@ func (s Admissions) copyAdmissions(from *Plane) error {
 		return err
 	}
 	for _, e := range all {
-		known, err := s.plane.Machines().Address(e.Name())
+		known, err := s.plane.Machines().AudienceKey(e.Name())
 		if err != nil {
 			return err
 		}

@@ -21,8 +21,8 @@ type Approval struct {
 	Labels   map[string]string `json:"labels,omitempty"`
 	Replaces string            `json:"replaces,omitempty"` // the ID of the old machine
 	Moved    []string          `json:"moved,omitempty"`    // the keys of the labels that the old machine loses
-	// Address is the machine's encryption key, if the user approved it with the full code that the machine showed.
-	Address string `json:"address,omitempty"`
+	// AudienceKey is the machine's encryption key, if the user approved it with the full code that the machine showed.
+	AudienceKey string `json:"address,omitempty"`
 }
 
 const approvalDir = "approvals"

@@ -14,18 +14,18 @@ func TestAddressIsKeptAfterPlaneMoves(t *testing.T) {
 	d := dirs(t)
 	p := login(t, d, "https://a.example", time.Now().Add(time.Hour))
 	id := wire.NewMachineID()
-	want := Address{Name: "laptop", Value: "aa.age1", Version: "2.0.0"}
-	if a, err := p.Machines().Address(id); err != nil || a != (Address{}) {
-		t.Fatalf("Address: got %+v, error %v; want no address", a, err)
+	want := AudienceKey{Name: "laptop", Value: "aa.age1", Version: "2.0.0"}
+	if a, err := p.Machines().AudienceKey(id); err != nil || a != (AudienceKey{}) {
+		t.Fatalf("AudienceKey: got %+v, error %v; want no key", a, err)
 	}
-	if err := p.Machines().KeepAddress(id, want); err != nil {
+	if err := p.Machines().KeepAudienceKey(id, want); err != nil {
 		t.Fatal(err)
 	}
-	st, err := os.Stat(filepath.Join(p.dir, addressDir, id))
+	st, err := os.Stat(filepath.Join(p.dir, audienceKeyDir, id))
 	if err != nil || st.Mode().Perm() != 0o600 {
 		t.Errorf("os.Stat: got %v, error %v; want mode 0600 and no error", st, err)
 	}
-	if err := p.Machines().KeepAddress("../session", want); err == nil {
+	if err := p.Machines().KeepAudienceKey("../session", want); err == nil {
 		t.Error("a path is accepted as a machine ID")
 	}
 	if err := p.Follow(t.Context(), d, "https://b.example"); err != nil {
@@ -34,8 +34,8 @@ func TestAddressIsKeptAfterPlaneMoves(t *testing.T) {
 	if p, err = d.OpenPlane("https://b.example"); err != nil {
 		t.Fatal(err)
 	}
-	if a, err := p.Machines().Address(id); err != nil || a != want {
-		t.Errorf("Address: got %+v, error %v; want the stored address", a, err)
+	if a, err := p.Machines().AudienceKey(id); err != nil || a != want {
+		t.Errorf("AudienceKey: got %+v, error %v; want the stored key", a, err)
 	}
 }
 

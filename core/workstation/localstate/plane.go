@@ -22,7 +22,7 @@ import (
 )
 
 // Plane is the local state for one plane. Its own methods cover the URL, root certificates and audit log. The rest is
-// reached through accessors: Login, Links, Machines, Admissions, Meetings and BatchDirs, and for the team, Membership,
+// reached through accessors: Login, Links, Machines, Admissions, Relays and BatchDirs, and for the team, Membership,
 // Entries, Changes and Lists.
 type Plane struct {
 	dir string
@@ -33,7 +33,7 @@ type Plane struct {
 
 	ownLinks    linkStore
 	sharedLinks *linkStore // replaces ownLinks within a command
-	addressed   addressIndex
+	addressed   audienceKeyIndex
 	team        planeTeam
 }
 
@@ -146,7 +146,7 @@ func (p *Plane) copyFromOtherURLs(ctx context.Context, first bool) {
 			p.Links().copyLinks(ctx, other)
 			p.Membership().copyTeam(other)
 		}
-		p.Machines().copyAddresses(other)
+		p.Machines().copyAudienceKeys(other)
 		p.BatchDirs().copyFrom(other.BatchDirs())
 		if !first {
 			continue
@@ -279,7 +279,7 @@ func (p *Plane) Follow(ctx context.Context, d Dirs, url string) error {
 			return fmt.Errorf("cannot copy the local state for the plane's new URL: %w", err)
 		}
 	}
-	if err := n.Machines().copyAddresses(p); err != nil {
+	if err := n.Machines().copyAudienceKeys(p); err != nil {
 		return fmt.Errorf("cannot copy the stored encryption keys for the plane's new URL: %w", err)
 	}
 	if err := n.Membership().copyTeam(p); err != nil {

@@ -119,8 +119,8 @@ func (s Login) End(ctx context.Context) error {
 		if err := s.retireSession(); err != nil {
 			return err
 		}
-		for _, m := range s.plane.Meetings().All() {
-			s.plane.Meetings().Drop(m)
+		for _, m := range s.plane.Relays().All() {
+			s.plane.Relays().Drop(m)
 		}
 		return durable.Remove(s.plane.file("session"))
 	})

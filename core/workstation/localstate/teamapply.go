@@ -24,15 +24,15 @@ import (
 
 // sharedMachine is a copy of a machine's team entry, as of the last time that applyMachines ran.
 type sharedMachine struct {
-	Name    string        `json:"name,omitempty"`
-	Address string        `json:"address,omitempty"`
-	Link    *teamdir.Link `json:"link,omitempty"`
+	Name        string        `json:"name,omitempty"`
+	AudienceKey string        `json:"address,omitempty"`
+	Link        *teamdir.Link `json:"link,omitempty"`
 	// These fields are set only for a team whose member lists form a chain.
-	JoinAddress string            `json:"join_address,omitempty"`
-	JoinKey     machinekey.Public `json:"join_key,omitempty"`
-	Labels      map[string]string `json:"labels,omitempty"`
-	Key         machinekey.Public `json:"key,omitempty"`
-	KeySince    time.Time         `json:"key_since,omitzero"` // when this workstation first saw Key
+	JoinAudienceKey string            `json:"join_address,omitempty"`
+	JoinKey         machinekey.Public `json:"join_key,omitempty"`
+	Labels          map[string]string `json:"labels,omitempty"`
+	Key             machinekey.Public `json:"key,omitempty"`
+	KeySince        time.Time         `json:"key_since,omitzero"` // when this workstation first saw Key
 	// Imported is the destination of the local link that was created from Link. It is nil if no link was created, for
 	// example because the user has their own.
 	Imported []string `json:"imported,omitempty"`
@@ -85,13 +85,13 @@ func (s Entries) applyMachines(ctx context.Context, choice TeamChoice, machines 
 		return err
 	}
 	for _, change := range changes {
-		a.unsaved[change.Subject] = a.unsaved[change.Subject] || !slices.Contains([]string{ChangeAddress, ChangeKey, ChangeLabel}, change.Kind)
+		a.unsaved[change.Subject] = a.unsaved[change.Subject] || !slices.Contains([]string{ChangeAudienceKey, ChangeKey, ChangeLabel}, change.Kind)
 	}
 	if err := s.plane.Links().updateLinks(ctx, func(links map[string]Link) { a.applyLinks(links, machines) }); err != nil {
 		return err
 	}
 	for _, m := range machines {
-		if err := s.applyAddress(m, a.before[m.ID], a.unsaved[m.ID]); err != nil {
+		if err := s.applyAudienceKey(m, a.before[m.ID], a.unsaved[m.ID]); err != nil {
 			return err
 		}
 		if err := s.applyKey(m, a.before[m.ID]); err != nil {
@@ -111,8 +111,8 @@ func (a *application) applyLinks(links map[string]Link, machines []teamdir.Machi
 			delete(links, m.ID)
 			continue
 		}
-		shared := sharedMachine{Name: m.Name, Address: m.Address, Key: m.Key, Labels: m.Labels, Link: m.Link, Personal: a.before[m.ID].Personal}
-		shared.JoinAddress = m.JoinAddress
+		shared := sharedMachine{Name: m.Name, AudienceKey: m.AudienceKey, Key: m.Key, Labels: m.Labels, Link: m.Link, Personal: a.before[m.ID].Personal}
+		shared.JoinAudienceKey = m.JoinAudienceKey
 		shared.JoinKey = m.JoinKey
 		shared.KeySince = a.before[m.ID].KeySince
 		if m.Key != a.before[m.ID].Key {
@@ -173,18 +173,18 @@ func (choice TeamChoice) allows(l *teamdir.Link) bool {
 	return l.Choices() == "" || slices.Contains(choice.Allowed, l.Choices())
 }
 
-// applyAddress updates this workstation's own record of a machine's name and encryption key when the team's entry
+// applyAudienceKey updates this workstation's own record of a machine's name and encryption key when the team's entry
 // changes, because the local record takes precedence. If there is no local record, Machines.Address falls back to the
 // entry, so there is nothing to do.
-func (s Entries) applyAddress(m teamdir.Machine, was sharedMachine, unsaved bool) error {
-	path := s.plane.file(addressDir, m.ID)
+func (s Entries) applyAudienceKey(m teamdir.Machine, was sharedMachine, unsaved bool) error {
+	path := s.plane.file(audienceKeyDir, m.ID)
 	if unsaved || !Exists(path) {
 		return nil
 	}
 	if m.Deleted {
 		return durable.Remove(path)
 	}
-	var local Address
+	var local AudienceKey
 	if err := durable.ReadJSON(path, &local); err != nil {
 		return err
 	}
@@ -192,13 +192,13 @@ func (s Entries) applyAddress(m teamdir.Machine, was sharedMachine, unsaved bool
 	if m.Name != "" && local.Name != "" {
 		changed.Name = m.Name
 	}
-	if was.Address != "" && m.Address != "" && was.Address != m.Address {
-		changed.Value = m.Address
+	if was.AudienceKey != "" && m.AudienceKey != "" && was.AudienceKey != m.AudienceKey {
+		changed.Value = m.AudienceKey
 	}
 	if changed == local {
 		return nil
 	}
-	return s.plane.Machines().writeAddress(m.ID, changed)
+	return s.plane.Machines().writeAudienceKey(m.ID, changed)
 }
 
 // applyKey deletes this workstation's own record of a machine's signing key when the team's entry changes, so that

@@ -23,7 +23,7 @@ func newPlaneWithTeam(t *testing.T) planeWithTeam {
 }
 
 func entryAt(host string) teamdir.Machine {
-	return teamdir.Machine{ID: teamMachineID, Name: "web", Address: "of-the-team", Link: &teamdir.Link{Host: host, Account: "ops",
+	return teamdir.Machine{ID: teamMachineID, Name: "web", AudienceKey: "of-the-team", Link: &teamdir.Link{Host: host, Account: "ops",
 		DataDir: "/var/lib/fleet-agent/ops", RuntimeDir: "/run/fleet-agent/ops", Manager: "systemd"}}
 }
 
@@ -63,11 +63,11 @@ func TestTeamsLinkAndAddressGoWithTheirEntry(t *testing.T) {
 	for name, last := range map[string][]teamdir.Machine{"deleted": {{ID: teamMachineID, Deleted: true}}, "dropped": nil} {
 		p := newPlaneWithTeam(t)
 		p.wantAfter([]teamdir.Machine{entryAt("a")}, "ops@a")
-		if a, _ := p.Machines().Address(teamMachineID); a.Value != "of-the-team" || a.Name != "web" {
+		if a, _ := p.Machines().AudienceKey(teamMachineID); a.Value != "of-the-team" || a.Name != "web" {
 			t.Errorf("the team's address is not used: %+v", a)
 		}
 		p.wantAfter(last)
-		if a, _ := p.Machines().Address(teamMachineID); a.Value != "" {
+		if a, _ := p.Machines().AudienceKey(teamMachineID); a.Value != "" {
 			t.Errorf("%s: the address stays: %+v", name, a)
 		}
 	}

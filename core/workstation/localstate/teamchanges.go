@@ -34,17 +34,17 @@ type TeamChange struct {
 
 // Values of TeamChange.Kind.
 const (
-	ChangeLink    = "link"
-	ChangeAddress = "address"
-	ChangeName    = "name"
-	ChangeDeleted = "deleted"
-	ChangePin     = "pin"
-	ChangePlane   = "plane"
-	ChangeDepot   = "depot"
-	ChangeLogins  = "logins"
-	ChangeKey     = "key"   // only in a team with a chain
-	ChangeLabel   = "label" // only in a team with a chain
-	ChangeJoin    = "join"  // only in a team with a chain; the one-time keys of an admission
+	ChangeLink        = "link"
+	ChangeAudienceKey = "address"
+	ChangeName        = "name"
+	ChangeDeleted     = "deleted"
+	ChangePin         = "pin"
+	ChangePlane       = "plane"
+	ChangeDepot       = "depot"
+	ChangeLogins      = "logins"
+	ChangeKey         = "key"   // only in a team with a chain
+	ChangeLabel       = "label" // only in a team with a chain
+	ChangeJoin        = "join"  // only in a team with a chain; the one-time keys of an admission
 )
 
 func (c TeamChange) file() string {
@@ -148,9 +148,9 @@ func (s Changes) Unshared() ([]TeamChange, error) {
 			changes = append(changes, TeamChange{Kind: ChangeLink, Subject: l.Machine})
 		}
 	}
-	for _, id := range s.plane.machinesIn(addressDir) {
-		if shared[id].Address == "" {
-			changes = append(changes, TeamChange{Kind: ChangeAddress, Subject: id})
+	for _, id := range s.plane.machinesIn(audienceKeyDir) {
+		if shared[id].AudienceKey == "" {
+			changes = append(changes, TeamChange{Kind: ChangeAudienceKey, Subject: id})
 		}
 	}
 	for _, id := range s.plane.machinesIn(keyDir) {

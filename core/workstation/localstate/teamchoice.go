@@ -174,11 +174,11 @@ func (s Membership) ReturnToMachines(ctx context.Context, machines []teamdir.Mac
 // keepMachine copies one team entry into the local records. It skips a machine that was admitted but has not joined,
 // because members of the old team may still have its admission file.
 func (s Membership) keepMachine(id string, m sharedMachine) error {
-	address, err := s.plane.Machines().Address(id)
-	if err != nil || (address.Value == "" && m.Link == nil) {
+	audienceKey, err := s.plane.Machines().AudienceKey(id)
+	if err != nil || (audienceKey.Value == "" && m.Link == nil) {
 		return err
 	}
-	if err := s.plane.Machines().writeAddress(id, address); err != nil {
+	if err := s.plane.Machines().writeAudienceKey(id, audienceKey); err != nil {
 		return err
 	}
 	key, err := s.plane.Machines().KeyRecord(id)

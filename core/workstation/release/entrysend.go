@@ -76,8 +76,8 @@ func (s storedSets) SealedFor(source *history.Revision, m *history.Machine) (fun
 	if err != nil {
 		return nil, err
 	}
-	to := batch.EachReceiver{OneTime: oneTime.Address}
-	to.Address, _ = order.ParseAddress(m.Address) // if the key is unknown, no copy matches
+	to := batch.EachReceiver{OneTime: oneTime.AudienceKey}
+	to.AudienceKey, _ = order.ParseAudienceKey(m.AudienceKey) // if the key is unknown, no copy matches
 	set := s.sender.entriesOf(s.release, source)
 	return func(name string) bool { return set.IsSealedFor(to, name) }, set.ReadCopies(s.ctx)
 }
@@ -127,18 +127,18 @@ func (s *sender) sealForJobs(ctx context.Context, r *history.Release, machines [
 func (s *sender) sealFor(ctx context.Context, source batch.EachSource, machines []planner.MachineState) error {
 	p := s.shelf.Client.Plane
 	for _, m := range machines {
-		known, err := p.Machines().Address(m.ID)
+		known, err := p.Machines().AudienceKey(m.ID)
 		if err == nil && known.Value == "" && m.Report.Admission == nil && s.shelf.Client.OpenAdmitted(ctx, m.ID) == nil { // it has just joined
-			known, err = p.Machines().Address(m.ID)
+			known, err = p.Machines().AudienceKey(m.ID)
 		}
 		if err != nil {
 			return err
 		}
-		address, err := order.ParseAddress(known.Value)
+		audienceKey, err := order.ParseAudienceKey(known.Value)
 		if err != nil {
 			continue
 		}
-		to, err := s.client.ReceiverOf(lookup.Machine{ID: m.ID, Name: m.Name}, address, false)
+		to, err := s.client.ReceiverOf(lookup.Machine{ID: m.ID, Name: m.Name}, audienceKey, false)
 		if err != nil {
 			continue
 		}

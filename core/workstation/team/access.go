@@ -80,7 +80,7 @@ func (a *Access) addMachines(key wire.Signer, machines []teamdir.Machine, older 
 		return
 	}
 	for _, m := range machines {
-		if !key.CountsOn(m.Address) {
+		if !key.CountsOn(m.AudienceKey) {
 			continue
 		}
 		if !a.Everywhere {
@@ -96,7 +96,7 @@ func (a *Access) addMachines(key wire.Signer, machines []teamdir.Machine, older 
 	}
 	matching, _ := Scope{Selector: a.Selector}.Choose(machines) // a malformed selector matches nothing
 	for _, m := range matching {
-		if !key.CountsOn(m.Address) {
+		if !key.CountsOn(m.AudienceKey) {
 			a.Lacking = append(a.Lacking, m.Label())
 		}
 	}

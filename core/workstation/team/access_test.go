@@ -28,7 +28,7 @@ func TestAccessOfKeysAndLogins(t *testing.T) {
 
 func TestMachinesOfKey(t *testing.T) {
 	moor := map[string]string{"site": "moor"}
-	machines := []teamdir.Machine{{ID: "a", Address: "a", Labels: moor}, {ID: "b", Address: "b", Labels: moor}}
+	machines := []teamdir.Machine{{ID: "a", AudienceKey: "a", Labels: moor}, {ID: "b", AudienceKey: "b", Labels: moor}}
 	for name, test := range map[string]struct {
 		limits *wire.SignerLimits
 		want   Access

@@ -21,7 +21,7 @@ type UnexplainedKey struct {
 type confirmations struct {
 	inForce   *teamlist.InForce              // nil if it is unclear which member list is current
 	names     map[string]string              // by ID
-	addresses map[string]string              // order.Address strings by ID, only for machines without the latest member list
+	addresses map[string]string              // order.AudienceKey strings by ID, only for machines without the latest member list
 	reports   map[string]wire.MachineSigners // by ID; Team is nil unless the machine has signed it
 }
 

@@ -82,7 +82,7 @@ func (d *draft) apply(ctx context.Context, change localstate.TeamChange) error {
 		*m = m.AsDeleted()
 		return nil
 	}
-	address, err := d.plane.Machines().Address(id)
+	audienceKey, err := d.plane.Machines().AudienceKey(id)
 	if err != nil {
 		return err
 	}
@@ -91,19 +91,19 @@ func (d *draft) apply(ctx context.Context, change localstate.TeamChange) error {
 	case localstate.ChangeName:
 		d.given[id] = change.Name
 		d.confirmed[id] = true
-	case localstate.ChangeAddress:
-		m.Address = cmp.Or(address.Value, m.Address)
-		d.offerName(m, link, address)
+	case localstate.ChangeAudienceKey:
+		m.AudienceKey = cmp.Or(audienceKey.Value, m.AudienceKey)
+		d.offerName(m, link, audienceKey)
 	case localstate.ChangeKey:
 		m.Key, err = d.plane.Machines().Key(id)
 	case localstate.ChangeJoin:
-		m.JoinAddress = change.Value
+		m.JoinAudienceKey = change.Value
 		m.JoinKey = change.Key
 	case localstate.ChangeLabel:
 		setLabel(m, change)
 	case localstate.ChangeLink:
-		m.Address = cmp.Or(m.Address, address.Value)
-		d.offerName(m, link, address)
+		m.AudienceKey = cmp.Or(m.AudienceKey, audienceKey.Value)
+		d.offerName(m, link, audienceKey)
 		if linked {
 			err = d.setLink(ctx, m, link)
 		}

@@ -97,8 +97,8 @@ func ReportedRemains(ctx context.Context, s Session, client *planeclient.Client)
 			report.Team = s.Plane.Lists().Confirmed(id, report)
 			reports[id] = report
 			if inForce != nil && report.Team != nil && report.Team.List != string(inForce.Head.Digest) {
-				address, _ := s.Plane.Machines().Address(id) // on an error, assume that every key applies to the machine
-				confirmed.addresses[id] = address.Value
+				audienceKey, _ := s.Plane.Machines().AudienceKey(id) // on an error, assume that every key applies to the machine
+				confirmed.addresses[id] = audienceKey.Value
 			}
 		}
 		where = confirmed.whereUnconfirmed

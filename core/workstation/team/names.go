@@ -20,12 +20,12 @@ import (
 
 // offerName proposes a name for an entry that has none. link.Name came from the plane, so it is normally trusted only
 // if it matches something that the user typed.
-func (d *draft) offerName(m *teamdir.Machine, link localstate.Link, address localstate.Address) {
+func (d *draft) offerName(m *teamdir.Machine, link localstate.Link, audienceKey localstate.AudienceKey) {
 	v := d.plane.Team()
 	switch {
 	case m.Name != "": // the entry keeps its name
-	case address.Name != "": // the user has named the machine when admitting it
-		d.given[m.ID] = address.Name
+	case audienceKey.Name != "": // the user has named the machine when admitting it
+		d.given[m.ID] = audienceKey.Name
 	case !v.Mode().HasChain(): // such a team cannot mark a name as unconfirmed
 		d.given[m.ID] = link.Name
 	case v.Settings == nil: // the team is being created, so trust the names that its founder already uses

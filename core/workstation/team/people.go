@@ -178,7 +178,7 @@ func accessKeyOf(key wire.Signer, machines []teamdir.Machine) wire.AccessKey {
 		return access
 	}
 	for _, m := range machines {
-		if key.CountsOn(m.Address) {
+		if key.CountsOn(m.AudienceKey) {
 			access.Machines = append(access.Machines, m.ID)
 		}
 	}

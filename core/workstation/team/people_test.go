@@ -67,7 +67,7 @@ func TestReleasesOfKeyAtPlane(t *testing.T) { // R46
 		"one machine":         {wire.SignerLimits{Releases: till, On: here}, 1, 1},
 		"its machine is gone": {wire.SignerLimits{Releases: till, On: []string{"gone"}}, 0, 0},
 	} {
-		got := accessKeyOf(limitedTo(test.limits).Signer, []teamdir.Machine{{ID: "m", Address: "here"}})
+		got := accessKeyOf(limitedTo(test.limits).Signer, []teamdir.Machine{{ID: "m", AudienceKey: "here"}})
 		if len(got.Releases) != test.releases || len(got.Machines) != test.machines {
 			t.Errorf("%s: got %+v", name, got)
 		}

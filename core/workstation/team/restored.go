@@ -227,7 +227,7 @@ func (u *catchUp) machines(ctx context.Context) error {
 	}
 	for _, entry := range u.entries {
 		row, known := rows[entry.ID]
-		joinedAfterBackup := row.Admission != nil && entry.Address != ""
+		joinedAfterBackup := row.Admission != nil && entry.AudienceKey != ""
 		if !entry.Deleted && (!known || joinedAfterBackup) {
 			u.left.Forgotten = append(u.left.Forgotten, entry)
 		}

@@ -71,14 +71,14 @@ func AskWitnesses(ctx context.Context, s Session, client *planeclient.Client, st
 		if inForce == nil || !s.Plane.Lists().HasUnknown(inForce, entry.ID, report) {
 			continue
 		}
-		address, err := s.Plane.Machines().Address(entry.ID)
+		audienceKey, err := s.Plane.Machines().AudienceKey(entry.ID)
 		if err != nil {
 			return w, err
 		}
 		w.Ahead = append(w.Ahead, name)
 		if !report.Incomplete {
 			w.Compared[entry.ID] = name
-			compared = append(compared, witness{address.Value, report, keysAddedFrom(inForce.Lists(), report.Team)})
+			compared = append(compared, witness{audienceKey.Value, report, keysAddedFrom(inForce.Lists(), report.Team)})
 		}
 	}
 	slices.Sort(w.Ahead)

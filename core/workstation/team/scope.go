@@ -86,8 +86,8 @@ func (s Scope) Limit(keys []wire.Signer, machines []teamdir.Machine) (limited []
 	}
 	var tags []string
 	for _, m := range chosen {
-		if m.Address != "" {
-			tags = append(tags, wire.MachineTag(m.Address))
+		if m.AudienceKey != "" {
+			tags = append(tags, wire.MachineTag(m.AudienceKey))
 		}
 	}
 	if len(tags) == 0 {

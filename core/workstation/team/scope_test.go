@@ -11,9 +11,9 @@ import (
 func TestScopeChoosesMachines(t *testing.T) { // R46
 	moor := map[string]string{"site": "moor"}
 	machines := []teamdir.Machine{
-		{ID: "1", Name: "a", Address: "a", Labels: moor},
-		{ID: "2", Name: "b", Address: "b"},
-		{ID: "3", Name: "deleted", Address: "c", Labels: moor, Deleted: true},
+		{ID: "1", Name: "a", AudienceKey: "a", Labels: moor},
+		{ID: "2", Name: "b", AudienceKey: "b"},
+		{ID: "3", Name: "deleted", AudienceKey: "c", Labels: moor, Deleted: true},
 	}
 	job := limitedTo(wire.SignerLimits{Fetch: []string{"/srv"}}).Signer
 	for on, want := range map[string]string{"a": "a", "a b": "a b", "site=moor": "a", "site!=moor": "b", "!site": "b", "deleted": ""} {

@@ -25,19 +25,19 @@ type Machine struct {
 	Name string `toml:"name,omitempty" json:"name,omitempty"`
 	// Deleted marks a deleted machine. Simply removing the entry's file would not work, because a missing file has no
 	// signature.
-	Deleted bool   `toml:"deleted,omitempty" json:"deleted,omitempty"`
-	Address string `toml:"address,omitempty" json:"address,omitempty"` // the encryption key and audience for orders (an order.Address)
+	Deleted     bool   `toml:"deleted,omitempty" json:"deleted,omitempty"`
+	AudienceKey string `toml:"address,omitempty" json:"address,omitempty"` // the encryption key and audience for orders (an order.AudienceKey)
 	// Key is the machine's signing key. Only a team with a chain has it.
 	Key machinekey.Public `toml:"key,omitempty" json:"key,omitempty"`
 	// Labels holds the labels that members signed. Only a team with a chain records them.
 	Labels map[string]string `toml:"labels,omitempty" json:"labels,omitempty"`
-	// JoinAddress and JoinKey are the public halves of the one-time encryption key and signing key in the machine's
-	// admission file. fleet uses them until it learns the machine's own encryption key, Address. Only a team with a
+	// JoinAudienceKey and JoinKey are the public halves of the one-time encryption key and signing key in the machine's
+	// admission file. fleet uses them until it learns the machine's own encryption key, AudienceKey. Only a team with a
 	// chain records them.
-	JoinAddress string            `toml:"join_address,omitempty" json:"join_address,omitempty"`
-	JoinKey     machinekey.Public `toml:"join_key,omitempty" json:"join_key,omitempty"`
-	Link        *Link             `toml:"link,omitempty" json:"link,omitempty"`
-	Pins        []Pin             `toml:"pin,omitempty" json:"pins,omitempty"` // of the machine and of its jump hosts
+	JoinAudienceKey string            `toml:"join_address,omitempty" json:"join_address,omitempty"`
+	JoinKey         machinekey.Public `toml:"join_key,omitempty" json:"join_key,omitempty"`
+	Link            *Link             `toml:"link,omitempty" json:"link,omitempty"`
+	Pins            []Pin             `toml:"pin,omitempty" json:"pins,omitempty"` // of the machine and of its jump hosts
 }
 
 // AsDeleted returns what remains of a deleted machine. Releases use its name and its label for replacements to find the
@@ -168,8 +168,8 @@ func (m *Machine) Check() error {
 	if m.Name != "" && wire.CheckName(m.Name) != nil {
 		return fmt.Errorf("%q: %w", m.Name, wire.ErrName)
 	}
-	for _, address := range []string{m.Address, m.JoinAddress} {
-		if _, err := order.ParseAddress(address); err != nil && address != "" {
+	for _, address := range []string{m.AudienceKey, m.JoinAudienceKey} {
+		if _, err := order.ParseAudienceKey(address); err != nil && address != "" {
 			return errors.New("the machine's encryption key is malformed")
 		}
 	}

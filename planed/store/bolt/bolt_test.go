@@ -141,7 +141,7 @@ func TestTombstoneExpiresAfterLastUse(t *testing.T) { // R23
 			t.Fatal(err)
 		}
 		present := func() machinecred.Standing {
-			out, err := s.Check(t.Context(), store.Check{Machine: a.Row.ID, Check: machine.Check{Presented: machine.Bearer(sec.Digest()), At: time.Now()}})
+			out, err := s.Check(t.Context(), store.CheckIn{Machine: a.Row.ID, CheckIn: machine.CheckIn{Presented: machine.Bearer(sec.Digest()), At: time.Now()}})
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -204,7 +204,7 @@ func TestPlainCheckWritesNothing(t *testing.T) { // R17
 	check := func(seq uint64) {
 		t.Helper()
 		b := storetest.Running()
-		c := store.Check{Machine: a.Row.ID, Check: machine.Check{Presented: machine.Bearer(sec.Digest()), Digest: [16]byte{1}, At: time.Now()}}
+		c := store.CheckIn{Machine: a.Row.ID, CheckIn: machine.CheckIn{Presented: machine.Bearer(sec.Digest()), Digest: [16]byte{1}, At: time.Now()}}
 		c.Mark.Instance, c.Mark.Seq = "a", seq
 		c.Body = func() (*wire.CheckBody, error) { decoded++; return &b, nil }
 		if out, err := s.Check(t.Context(), c); err != nil || out.Standing != machinecred.Current {
@@ -241,8 +241,8 @@ func TestPlainCheckAllocatesNothing(t *testing.T) {
 	seq := uint64(0)
 	check := func() {
 		seq++
-		c, err := s.Check(t.Context(), store.Check{Machine: did.Row.ID, Body: decode,
-			Check: machine.Check{Presented: machine.Bearer(cred.Digest()), Mark: wire.CheckHeader{Instance: "a", Seq: seq}, At: storetest.Base}})
+		c, err := s.Check(t.Context(), store.CheckIn{Machine: did.Row.ID, Body: decode,
+			CheckIn: machine.CheckIn{Presented: machine.Bearer(cred.Digest()), Mark: wire.CheckHeader{Instance: "a", Seq: seq}, At: storetest.Base}})
 		if err != nil || c.Standing != machinecred.Current {
 			t.Fatalf("Check: got Standing %v, error %v; want Standing = %v and no error", c.Standing, err, machinecred.Current)
 		}

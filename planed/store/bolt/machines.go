@@ -16,7 +16,7 @@ import (
 )
 
 // Check authenticates and records a check.
-func (s *Store) Check(ctx context.Context, c store.Check) (store.Checked, error) {
+func (s *Store) Check(ctx context.Context, c store.CheckIn) (store.CheckInResult, error) {
 	out, done, err := s.checkInMemory(&c)
 	if done {
 		return out, err
@@ -26,11 +26,11 @@ func (s *Store) Check(ctx context.Context, c store.Check) (store.Checked, error)
 
 // checkInMemory is the fast path for checks that do not modify the machine's row. It bypasses Visit to avoid
 // allocating.
-func (s *Store) checkInMemory(c *store.Check) (store.Checked, bool, error) {
+func (s *Store) checkInMemory(c *store.CheckIn) (store.CheckInResult, bool, error) {
 	sh, h := s.hot(c.Machine)
 	defer sh.mu.Unlock()
 	if h == nil {
-		return store.Checked{Standing: c.Presented.Judge(&machinecred.Nobody)}, true, nil
+		return store.CheckInResult{Standing: c.Presented.Judge(&machinecred.Nobody)}, true, nil
 	}
 	out, trace, done, err := h.Check(c)
 	s.note(h.index, trace, c.At)

@@ -18,20 +18,20 @@ import (
 )
 
 type enrollmentRecord struct {
-	Installation  hexDigest         `json:"installation"`
-	Credential    hexDigest         `json:"credential"`
-	Poll          hexDigest         `json:"poll"`
-	Report        wire.EnrollReport `json:"report"`
-	SealedAddress []byte            `json:"sealed_address,omitempty"`
-	SealedRequest []byte            `json:"sealed_request,omitempty"`
-	At            time.Time         `json:"at"`
-	ExpiresAt     time.Time         `json:"expires_at"`
+	Installation      hexDigest         `json:"installation"`
+	Credential        hexDigest         `json:"credential"`
+	Poll              hexDigest         `json:"poll"`
+	Report            wire.EnrollReport `json:"report"`
+	SealedAudienceKey []byte            `json:"sealed_address,omitempty"`
+	SealedRequest     []byte            `json:"sealed_request,omitempty"`
+	At                time.Time         `json:"at"`
+	ExpiresAt         time.Time         `json:"expires_at"`
 }
 
 // EncodeRequest returns the record of a request for approval. The record does not contain r.From.
 func EncodeRequest(r enroll.Request) []byte {
 	return mustJSON(enrollmentRecord{Installation: hexDigest(r.Installation), Credential: hexDigest(r.Credential),
-		Poll: hexDigest(r.Poll), Report: r.Report, SealedAddress: r.SealedAddress,
+		Poll: hexDigest(r.Poll), Report: r.Report, SealedAudienceKey: r.SealedAudienceKey,
 		SealedRequest: r.SealedRequest, At: r.At.UTC(), ExpiresAt: r.ExpiresAt.UTC()})
 }
 
@@ -46,7 +46,7 @@ func DecodeRequest(key, value []byte) (*enroll.Waiting, error) {
 		return nil, fmt.Errorf("cannot read a request for approval: %s", err)
 	}
 	return &enroll.Waiting{Code: code, Heard: r.At, Request: enroll.Request{Installation: secret.Digest(r.Installation),
-		Credential: secret.Digest(r.Credential), Poll: secret.Digest(r.Poll), Report: r.Report, SealedAddress: r.SealedAddress,
+		Credential: secret.Digest(r.Credential), Poll: secret.Digest(r.Poll), Report: r.Report, SealedAudienceKey: r.SealedAudienceKey,
 		SealedRequest: r.SealedRequest, At: r.At, ExpiresAt: r.ExpiresAt}}, nil
 }
 

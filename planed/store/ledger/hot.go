@@ -80,7 +80,7 @@ type Trace struct {
 }
 
 // recordCheck fills in the trace for a check that was accepted and arrived in order.
-func (t *Trace) recordCheck(versions machine.Versions, c *machine.Check) {
+func (t *Trace) recordCheck(versions machine.Versions, c *machine.CheckIn) {
 	t.Heard = true
 	t.Used[1] = c.Wanted.URL != 0 && versions.URL != c.Wanted.URL && versions.URL >= c.Spared.URL
 	t.Used[2] = c.Wanted.Trust != 0 && versions.Trust != c.Wanted.Trust && versions.Trust >= c.Spared.Trust
@@ -88,8 +88,8 @@ func (t *Trace) recordCheck(versions machine.Versions, c *machine.Check) {
 
 // Check answers the checks that change no row: plain, short and refused ones. For any other check, "done" is
 // false, and the caller must pass c to Ledger.CheckRow.
-func (h *Hot) Check(c *store.Check) (out store.Checked, trace Trace, done bool, err error) {
-	out = store.Checked{Standing: c.Presented.Judge(&h.Credential), Generation: h.Credential.Generation, Asked: h.asked(), Toward: h.Credential.Keys.Toward,
+func (h *Hot) Check(c *store.CheckIn) (out store.CheckInResult, trace Trace, done bool, err error) {
+	out = store.CheckInResult{Standing: c.Presented.Judge(&h.Credential), Generation: h.Credential.Generation, Asked: h.asked(), Toward: h.Credential.Keys.Toward,
 		Orders: h.Orders.Announce && !h.two, Interval: h.interval}
 	trace = h.refused(out.Standing, c.At)
 	trace.Used[0] = c.Retiring && (accepted(out.Standing) || out.Standing == machinecred.Behind)
@@ -113,7 +113,7 @@ func (h *Hot) Check(c *store.Check) (out store.Checked, trace Trace, done bool, 
 	}
 	out.Versions = machine.Versions{URL: int64(h.url), Trust: int64(h.trust)}
 	if !h.Sequence.Late(c.Mark.Instance, c.Mark.Seq) {
-		trace.recordCheck(out.Versions, &c.Check)
+		trace.recordCheck(out.Versions, &c.CheckIn)
 	}
 	return out, trace, true, nil
 }

@@ -19,22 +19,22 @@ import (
 
 // CheckRow applies a check that Hot.Check could not answer. It verifies the credential again, against the row
 // (R25). The argument "screened" is the result of Hot.Check.
-func (s *Ledger) CheckRow(ctx context.Context, c store.Check, screened store.Checked) (store.Checked, error) {
+func (s *Ledger) CheckRow(ctx context.Context, c store.CheckIn, screened store.CheckInResult) (store.CheckInResult, error) {
 	body, err := c.Body()
 	if err != nil {
 		return screened, err
 	}
-	did, err := doMachine(ctx, s, func(t *tx) (did store.Checked, err error) {
+	did, err := doMachine(ctx, s, func(t *tx) (did store.CheckInResult, err error) {
 		r, err := t.Machine(c.Machine)
 		if err != nil {
 			return did, err
 		}
-		check := c.Check
+		check := c.CheckIn
 		check.Late = t.Late(r.ID, c.Mark)
 		before := history.ReportOf(r)
 		versions := r.Told.Releases
 		heard := r.RecordCheck(check, body)
-		did = store.Checked{Standing: heard.Standing, Generation: r.Credential.Generation, Asked: r.Asked, Toward: r.Credential.Keys.Toward,
+		did = store.CheckInResult{Standing: heard.Standing, Generation: r.Credential.Generation, Asked: r.Asked, Toward: r.Credential.Keys.Toward,
 			Versions: r.Versions, Orders: screened.Orders, Interval: r.Told.Interval, Forgot: r.Told.Forgot}
 		if !accepted(heard.Standing) {
 			return did, nil

@@ -180,8 +180,8 @@ func (q *orderSearch) sift(t Reader, page []*order.Order) (kept []*order.Order, 
 			}
 		}
 		named := q.Submitter == "" || q.Submitter == o.Submitter || q.Submitter == wire.ActorName(o.Terms.Actor, o.Submitter)
-		isStartedMeeting := o.Terms.Meeting && !o.StartedAt.IsZero()
-		if named && o.Sees(q.by) && (!q.Meetings || isStartedMeeting) {
+		isStartedRelay := o.Terms.Relay && !o.StartedAt.IsZero()
+		if named && o.Sees(q.by) && (!q.Relays || isStartedRelay) {
 			kept = append(kept, o)
 		}
 	}

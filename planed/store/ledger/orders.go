@@ -27,7 +27,7 @@ func QueuedOf(queue []order.Entry) (q Queued) {
 		switch {
 		case !e.Claimed:
 			q.Waiting++
-		case !e.Terms.Meeting:
+		case !e.Terms.Relay:
 			q.Claimed++
 		}
 	}

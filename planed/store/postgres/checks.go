@@ -34,7 +34,7 @@ func (b backend) Visit(_ context.Context, id string, at time.Time, f func(*ledge
 }
 
 // Check authenticates and records a check.
-func (s *Store) Check(ctx context.Context, c store.Check) (out store.Checked, err error) {
+func (s *Store) Check(ctx context.Context, c store.CheckIn) (out store.CheckInResult, err error) {
 	var done bool
 	var refusal error
 	err = backend{s}.Visit(ctx, c.Machine, c.At, func(h *ledger.Hot) (trace ledger.Trace) {

@@ -37,7 +37,7 @@ func admit(t testing.TB, s *Store, n int) (boxes []*box) {
 	for range n {
 		b := &box{id: wire.NewMachineID(), run: "a", key: secret.New("").Digest()}
 		r, _ := machine.New(b.id, machine.Admission{By: storetest.Owner, Installation: b.key, Credential: b.key, Name: b.id[2:]}, time.Now())
-		r.RecordCheck(machine.Check{Presented: machine.Bearer(b.key), Mark: wire.CheckHeader{Instance: b.run}}, new(storetest.Running()))
+		r.RecordCheck(machine.CheckIn{Presented: machine.Bearer(b.key), Mark: wire.CheckHeader{Instance: b.run}}, new(storetest.Running()))
 		rows, boxes = append(rows, r), append(boxes, b)
 	}
 	must(t, s.Import(t.Context(), rows, nil))
@@ -46,10 +46,10 @@ func admit(t testing.TB, s *Store, n int) (boxes []*box) {
 
 func (b *box) check(s *Store, at time.Time) (machinecred.Standing, error) {
 	b.seq++
-	c := machine.Check{Presented: machine.Bearer(b.key), Mark: wire.CheckHeader{Instance: b.run, Seq: b.seq, Mark: b.mark}, Digest: [16]byte{b.body}, At: at}
+	c := machine.CheckIn{Presented: machine.Bearer(b.key), Mark: wire.CheckHeader{Instance: b.run, Seq: b.seq, Mark: b.mark}, Digest: [16]byte{b.body}, At: at}
 	rand.Read(c.Given[:])
 	b.mark = string(c.Given[:])
-	did, err := s.Check(context.Background(), store.Check{Machine: b.id, Gap: b.gap, Check: c,
+	did, err := s.Check(context.Background(), store.CheckIn{Machine: b.id, Gap: b.gap, CheckIn: c,
 		Body: func() (*wire.CheckBody, error) { return new(storetest.Running()), nil }})
 	return did.Standing, err
 }

@@ -49,12 +49,12 @@ func (u *uses) note(notes []note) {
 	}
 }
 
-// MachineUsed implements store.Material.
+// MachineUsed implements store.SharedSettings.
 func (s *Store) MachineUsed(kind, id string, now time.Time) {
 	s.uses.add(user{kind, false, id}, 1, now)
 }
 
-// CallerUsed implements store.Material.
+// CallerUsed implements store.SharedSettings.
 func (s *Store) CallerUsed(kind, path string, now time.Time) {
 	s.uses.add(user{kind, true, path}, 1, now)
 }

@@ -34,7 +34,7 @@ func newJoiner(address string) joiner { return joiner{secret.New(""), secret.New
 
 func (j joiner) try(t *testing.T, s store.Store, b *Box, at time.Time) (machine.Rotated, error) {
 	return s.Rotate(t.Context(), store.Rotation{Machine: b.ID, Presented: machine.Bearer(b.Secret.Digest()), Generation: 2, Digest: j.own.Digest(), At: at,
-		Join: &machine.Joining{Installation: j.installation.Digest(), SealedAddress: []byte(j.address)}})
+		Join: &machine.Joining{Installation: j.installation.Digest(), SealedAudienceKey: []byte(j.address)}})
 }
 
 func (j joiner) join(t *testing.T, s store.Store, b *Box, at time.Time, want machinecred.Standing) {
@@ -55,7 +55,7 @@ func admissionWorksOnce(t *testing.T, f Fixture) { // R7
 	f.Crash(t, s)
 	s = f.Open(t)
 	defer s.Close()
-	if sealed := row(t, s, b.ID).SealedAddress(); sealed != nil {
+	if sealed := row(t, s, b.ID).SealedAudienceKey(); sealed != nil {
 		t.Errorf("the address %q is available before the first check", sealed)
 	}
 	for name, refused := range map[string]secret.Text{"the file": b.Secret, "the replaced installation": first.own} {
@@ -71,7 +71,7 @@ func admissionWorksOnce(t *testing.T, f Fixture) { // R7
 	if out := b.send(t, s, second.own, Base.Add(2*time.Hour)); out.Standing != machinecred.Current {
 		t.Fatalf("a used admission has expired: %+v", out)
 	}
-	if sealed := row(t, s, b.ID).SealedAddress(); string(sealed) != "second" {
+	if sealed := row(t, s, b.ID).SealedAudienceKey(); string(sealed) != "second" {
 		t.Errorf("the address is %q", sealed)
 	}
 

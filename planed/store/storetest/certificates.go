@@ -28,7 +28,7 @@ func credentialKinds(t *testing.T, fx Fixture) { // R23, R27
 	check := func(by machine.Proof) machinecred.Standing {
 		t.Helper()
 		seq++
-		did, err := s.Check(ctx, store.Check{Machine: id, Check: machine.Check{Presented: by, Mark: wire.CheckHeader{Instance: "i", Seq: seq}, At: Base.Add(time.Minute)},
+		did, err := s.Check(ctx, store.CheckIn{Machine: id, CheckIn: machine.CheckIn{Presented: by, Mark: wire.CheckHeader{Instance: "i", Seq: seq}, At: Base.Add(time.Minute)},
 			Body: func() (*wire.CheckBody, error) {
 				return &wire.CheckBody{Lifecycle: wire.Lifecycle{State: wire.SaidRunning}}, nil
 			}})

@@ -82,9 +82,9 @@ func uploadLimit(t *testing.T, f Fixture) { // R17
 			t.Fatalf("upload %d: %v", i, err)
 		}
 	}
-	did, err := s.Check(t.Context(), store.Check{Machine: b.ID, Gap: machine.Floor,
-		Check: machine.Check{Presented: machine.Bearer(b.Secret.Digest()), Mark: wire.CheckHeader{Instance: "a", Seq: 1}, At: Base},
-		Body:  func() (*wire.CheckBody, error) { return &b.Body, nil }})
+	did, err := s.Check(t.Context(), store.CheckIn{Machine: b.ID, Gap: machine.Floor,
+		CheckIn: machine.CheckIn{Presented: machine.Bearer(b.Secret.Digest()), Mark: wire.CheckHeader{Instance: "a", Seq: 1}, At: Base},
+		Body:    func() (*wire.CheckBody, error) { return &b.Body, nil }})
 	if err != nil || did.Asked.Logs.IsZero() {
 		t.Fatal("want an accepted check that reports the pending log request, got", did, err)
 	}

@@ -21,8 +21,8 @@ func holding(target int64) func(int64) bool { return func(v int64) bool { return
 func gated(t *testing.T, s store.Store, b *Box, version int64, retiring bool, at time.Time) {
 	t.Helper()
 	b.Seq++
-	did, err := s.Check(t.Context(), store.Check{Machine: b.ID,
-		Check: machine.Check{Presented: machine.Bearer(b.Secret.Digest()), Mark: wire.CheckHeader{Instance: b.Instance, Seq: b.Seq}, Digest: [16]byte{1}, At: at,
+	did, err := s.Check(t.Context(), store.CheckIn{Machine: b.ID,
+		CheckIn: machine.CheckIn{Presented: machine.Bearer(b.Secret.Digest()), Mark: wire.CheckHeader{Instance: b.Instance, Seq: b.Seq}, Digest: [16]byte{1}, At: at,
 			Gate: version, Retiring: retiring},
 		Body: func() (*wire.CheckBody, error) { return &b.Body, nil }})
 	if err != nil || did.Standing != machinecred.Current {

@@ -19,7 +19,7 @@ import (
 func inTurn(o *wire.OrderSubmission) { o.InTurn = true }
 
 // tell sends a check from an agent that knows batches and accepts these signers.
-func (r *rollout) tell(b *Box, signers ...string) store.Checked {
+func (r *rollout) tell(b *Box, signers ...string) store.CheckInResult {
 	r.Helper()
 	b.Body = Running()
 	b.Body.Answers = []string{wire.FeatureBatches}

@@ -21,7 +21,7 @@ func startedRollout(t *testing.T, f Fixture, machines int, pacing wire.Pacing) (
 	return r, r.boxes
 }
 
-func (r *rollout) checks(b *Box, boot string, body wire.CheckBody) store.Checked {
+func (r *rollout) checks(b *Box, boot string, body wire.CheckBody) store.CheckInResult {
 	r.Helper()
 	b.Body = body
 	b.Body.Boot = boot

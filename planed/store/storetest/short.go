@@ -14,11 +14,11 @@ func shortChecks(t *testing.T, f Fixture) { // R45
 	b := newBox(t, s, Owner)
 	b.send(t, s, b.Secret, Base)
 	stored := row(t, s, b.ID).Told.Digest
-	send := func(start []byte, at time.Time) store.Checked {
+	send := func(start []byte, at time.Time) store.CheckInResult {
 		b.Seq++
-		c := machine.Check{Presented: machine.Bearer(b.Secret.Digest()), Mark: wire.CheckHeader{Instance: b.Instance, Seq: b.Seq}, At: at, Short: true}
+		c := machine.CheckIn{Presented: machine.Bearer(b.Secret.Digest()), Mark: wire.CheckHeader{Instance: b.Instance, Seq: b.Seq}, At: at, Short: true}
 		copy(c.Digest[:], start)
-		out, err := s.Check(t.Context(), store.Check{Machine: b.ID, Check: c})
+		out, err := s.Check(t.Context(), store.CheckIn{Machine: b.ID, CheckIn: c})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -154,7 +154,7 @@ func admitBox(t *testing.T, s store.Store, by machine.By, at time.Time) *Box {
 }
 
 // send sends b.Body in a check that is authenticated with sec.
-func (b *Box) send(t *testing.T, s store.Store, sec secret.Text, at time.Time) store.Checked {
+func (b *Box) send(t *testing.T, s store.Store, sec secret.Text, at time.Time) store.CheckInResult {
 	t.Helper()
 	b.Seq++
 	out, err := b.raw(t, s, sec, b.Seq, at)
@@ -164,12 +164,12 @@ func (b *Box) send(t *testing.T, s store.Store, sec secret.Text, at time.Time) s
 	return out
 }
 
-func (b *Box) raw(t *testing.T, s store.Store, sec secret.Text, seq uint64, at time.Time) (store.Checked, error) {
+func (b *Box) raw(t *testing.T, s store.Store, sec secret.Text, seq uint64, at time.Time) (store.CheckInResult, error) {
 	t.Helper()
 	digest := secret.Of(fmt.Sprintf("%+v %v", b.Body, b.Body.Readiness)).Digest()
-	return s.Check(t.Context(), store.Check{
+	return s.Check(t.Context(), store.CheckIn{
 		Machine: b.ID,
-		Check:   machine.Check{Presented: machine.Bearer(sec.Digest()), Mark: wire.CheckHeader{Instance: b.Instance, Seq: seq}, Digest: [16]byte(digest[:16]), At: at},
+		CheckIn: machine.CheckIn{Presented: machine.Bearer(sec.Digest()), Mark: wire.CheckHeader{Instance: b.Instance, Seq: seq}, Digest: [16]byte(digest[:16]), At: at},
 		Body:    func() (*wire.CheckBody, error) { c := b.Body; return &c, nil },
 	})
 }

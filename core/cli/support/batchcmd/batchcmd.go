@@ -34,7 +34,7 @@ type Client struct {
 
 // Open returns a Client for the selected plane. "signKey" is the value of --sign-key.
 func Open(c *factory.Call, via reach.Reach, signKey string) (*Client, error) {
-	client, err := OpenForMeetings(c, via, signKey)
+	client, err := OpenForRelays(c, via, signKey)
 	if err != nil {
 		return nil, err
 	}
@@ -42,9 +42,9 @@ func Open(c *factory.Call, via reach.Reach, signKey string) (*Client, error) {
 	return client, nil
 }
 
-// OpenForMeetings is like Open, for requesting relayed connections. It does not open the depot for output and files,
+// OpenForRelays is like Open, for requesting relayed connections. It does not open the depot for output and files,
 // which may need S3 credentials.
-func OpenForMeetings(c *factory.Call, via reach.Reach, signKey string) (*Client, error) {
+func OpenForRelays(c *factory.Call, via reach.Reach, signKey string) (*Client, error) {
 	c.Factory.FetchTeam()
 	finder, err := OpenFinder(c)
 	if err != nil {

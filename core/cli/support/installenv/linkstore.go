@@ -13,8 +13,8 @@ type linkStore struct {
 	plane *localstate.Plane
 }
 
-func (s linkStore) LearnAddress(machine string, id wire.Identity) error {
-	_, err := s.plane.Machines().LearnAddress(machine, id)
+func (s linkStore) LearnAudienceKey(machine string, id wire.Identity) error {
+	_, err := s.plane.Machines().LearnAudienceKey(machine, id)
 	return err
 }
 

@@ -37,9 +37,9 @@ func Rename(ctx context.Context, p *localstate.Plane, client *planeclient.Client
 	if err := p.Links().Update(ctx, id, func(l *localstate.Link) { l.Name = name }); err != nil {
 		return m, err
 	}
-	if a, err := p.Machines().Address(id); err == nil && a.Name != "" {
+	if a, err := p.Machines().AudienceKey(id); err == nil && a.Name != "" {
 		a.Name = name
-		return m, p.Machines().KeepAddress(id, a)
+		return m, p.Machines().KeepAudienceKey(id, a)
 	}
 	return m, nil
 }

@@ -33,12 +33,12 @@ func SelectFew(ctx context.Context, c *factory.Call, selection *fanout.Selection
 }
 
 // allowFew returns a context in which a command at a terminal meets the present machines of a small selection that have
-// no link. It sets LeftOut for such machines that are away. Machines of unknown presence get no new meeting.
+// no link. It sets LeftOut for such machines that are away. Machines of unknown presence get no new relay.
 func allowFew(ctx context.Context, c *factory.Call, machines []lookup.Machine) context.Context {
-	if len(machines) > maxFew || !c.Interactive() || cmdflags.MeetingOptionsOf(c.Call).ViaDepot {
+	if len(machines) > maxFew || !c.Interactive() || cmdflags.RelayOptionsOf(c.Call).ViaDepot {
 		return ctx
 	}
-	if _, err := meetingDepot(c); err != nil {
+	if _, err := relayDepot(c); err != nil {
 		return ctx
 	}
 	p, err := c.Factory.Plane()
@@ -56,7 +56,7 @@ func allowFew(ctx context.Context, c *factory.Call, machines []lookup.Machine) c
 			row, planeErr = client.Machine(ctx, machine.ID)
 		}
 		if planeErr != nil {
-			if p.Meetings().Get(machine.ID) != nil {
+			if p.Relays().Get(machine.ID) != nil {
 				allowed = append(allowed, machine.ID)
 			}
 			continue
@@ -66,7 +66,7 @@ func allowFew(ctx context.Context, c *factory.Call, machines []lookup.Machine) c
 			continue
 		}
 		allowed = append(allowed, machine.ID)
-		if p.Meetings().Get(machine.ID) == nil {
+		if p.Relays().Get(machine.ID) == nil {
 			awaited = append(awaited, machine.Label())
 		}
 	}
@@ -76,7 +76,7 @@ func allowFew(ctx context.Context, c *factory.Call, machines []lookup.Machine) c
 	return context.WithValue(ctx, allowedKey{}, allowed)
 }
 
-// isFew reports whether the command is for a small selection, and may use meetings.
+// isFew reports whether the command is for a small selection, and may use relays.
 func isFew(ctx context.Context) bool { return ctx.Value(allowedKey{}) != nil }
 
 // isAllowed reports whether allowFew has chosen the machine.

@@ -16,10 +16,10 @@ import (
 	"fleet.example/fleet/core/secret"
 )
 
-// lasting is the reach.Target of a command at a depot. While a person attends, it replaces a meeting that has run out, as
+// lasting is the reach.Target of a command at a depot. While a person attends, it replaces a relay that has run out, as
 // happens while a laptop sleeps. It is safe for concurrent use.
 type lasting struct {
-	meeter  *meeter
+	opener  *opener
 	current atomic.Pointer[target]
 
 	life     context.Context // ends at Close
@@ -30,15 +30,15 @@ type lasting struct {
 	renewal *renewal // the last one, unless it has succeeded
 }
 
-// renewal is one attempt to replace a meeting. It outlives the request that has started it, because it can wait for the
+// renewal is one attempt to replace a relay. It outlives the request that has started it, because it can wait for the
 // person, and all requests share it.
 type renewal struct {
 	done chan struct{}
 	err  error // set under lasting.mu, before done is closed
 }
 
-func newLasting(m *meeter, first *target) *lasting {
-	l := &lasting{meeter: m}
+func newLasting(m *opener, first *target) *lasting {
+	l := &lasting{opener: m}
 	l.life, l.end = context.WithCancel(context.Background())
 	l.current.Store(first)
 	return l
@@ -48,7 +48,7 @@ func newLasting(m *meeter, first *target) *lasting {
 func (l *lasting) Relayed() {}
 
 // Attend is called by reach.Agent.Attend.
-func (l *lasting) Attend(p reach.Person) { l.meeter.person.Store(&p) }
+func (l *lasting) Attend(p reach.Person) { l.opener.person.Store(&p) }
 
 func (l *lasting) ID() string   { return l.current.Load().ID() }
 func (l *lasting) Name() string { return l.current.Load().Name() }
@@ -85,11 +85,11 @@ func (l *lasting) Close() error {
 	return l.current.Load().Close()
 }
 
-// use makes a request at the current meeting, and again at a new one if needed.
+// use makes a request at the current relay, and again at a new one if needed.
 func (l *lasting) use(ctx context.Context, request func(*target) error) error {
 	t := l.current.Load()
 	err := request(t)
-	if l.meeter.person.Load() == nil || !(hasRunOut(err) || needsLogin(err)) {
+	if l.opener.person.Load() == nil || !(hasRunOut(err) || needsLogin(err)) {
 		return err
 	}
 	if r := l.renew(t); r != nil {
@@ -107,7 +107,7 @@ func (l *lasting) use(ctx context.Context, request func(*target) error) error {
 	return request(l.current.Load())
 }
 
-// renew returns the attempt that replaces a meeting, or nil if there is nothing to wait for.
+// renew returns the attempt that replaces a relay, or nil if there is nothing to wait for.
 func (l *lasting) renew(old *target) *renewal {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -121,8 +121,8 @@ func (l *lasting) renew(old *target) *renewal {
 	l.renewal = r
 	l.renewing.Go(func() {
 		defer close(r.done)
-		l.meeter.forgetFailures()
-		next, err := l.meeter.meetWithLogin(l.life, old.call, old.machine)
+		l.opener.forgetFailures()
+		next, err := l.opener.relayWithLogin(l.life, old.call, old.machine)
 		l.mu.Lock()
 		defer l.mu.Unlock()
 		if err != nil {
@@ -136,7 +136,7 @@ func (l *lasting) renew(old *target) *renewal {
 	return r
 }
 
-// renewalError gives an error the code wire.CodeMeetingEnded exactly if another attempt is in vain. Clients stop at that code.
+// renewalError gives an error the code wire.CodeRelayEnded exactly if another attempt is in vain. Clients stop at that code.
 func (t *target) renewalError(err error) error {
 	switch f := fault.Of(err); {
 	case hasRunOut(err):
@@ -149,8 +149,8 @@ func (t *target) renewalError(err error) error {
 
 func hasRunOut(err error) bool { return errors.As(err, new(ranOut)) }
 
-// forgetFailures lets the command ask for meetings again, with the present login.
-func (m *meeter) forgetFailures() {
+// forgetFailures lets the command ask for relays again, with the present login.
+func (m *opener) forgetFailures() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.stale = true
@@ -158,7 +158,7 @@ func (m *meeter) forgetFailures() {
 }
 
 // notef tells the person why the command waits.
-func (m *meeter) notef(c *command.Call, format string, args ...any) {
+func (m *opener) notef(c *command.Call, format string, args ...any) {
 	if person := m.person.Load(); person != nil {
 		(*person).Status(fmt.Sprintf(format, args...))
 	} else {

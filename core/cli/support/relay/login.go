@@ -19,7 +19,7 @@ func needsLogin(err error) bool {
 }
 
 // offersLogin reports whether a new login would fix an error, and a person can agree to it.
-func (m *meeter) offersLogin(ctx context.Context, c *factory.Call, err error) bool {
+func (m *opener) offersLogin(ctx context.Context, c *factory.Call, err error) bool {
 	return needsLogin(err) && fanout.Selected(ctx) == nil && canOfferLogin(c)
 }
 
@@ -28,7 +28,7 @@ func canOfferLogin(c *factory.Call) bool {
 }
 
 // withLogin calls try(). If only the login is missing, it offers to log in, and tries again.
-func (m *meeter) withLogin(ctx context.Context, c *factory.Call, try func() error) error {
+func (m *opener) withLogin(ctx context.Context, c *factory.Call, try func() error) error {
 	if err := try(); !m.offersLogin(ctx, c, err) || !m.agreesToLogin(ctx, c.Call) {
 		return err
 	}
@@ -43,7 +43,7 @@ func (m *meeter) withLogin(ctx context.Context, c *factory.Call, try func() erro
 
 const loginReason, loginAction = "your login has expired", "log in again"
 
-func (m *meeter) agreesToLogin(ctx context.Context, c *command.Call) bool {
+func (m *opener) agreesToLogin(ctx context.Context, c *command.Call) bool {
 	if m.mayLogIn.Load() {
 		return true
 	}
@@ -58,7 +58,7 @@ func confirmLogin(ctx context.Context, c *command.Call) bool {
 	return yes
 }
 
-func (m *meeter) meetWithLogin(ctx context.Context, c *factory.Call, machine lookup.Machine) (t *target, err error) {
+func (m *opener) relayWithLogin(ctx context.Context, c *factory.Call, machine lookup.Machine) (t *target, err error) {
 	err = m.withLogin(ctx, c, func() (err error) {
 		t, err = m.meet(ctx, c, machine)
 		return err
@@ -66,8 +66,8 @@ func (m *meeter) meetWithLogin(ctx context.Context, c *factory.Call, machine loo
 	return t, err
 }
 
-func (m *meeter) findWithLogin(ctx context.Context, c *factory.Call, word string) (machine lookup.Machine, err error) {
-	if !wantsMeeting(ctx, c, lookup.Machine{}) {
+func (m *opener) findWithLogin(ctx context.Context, c *factory.Call, word string) (machine lookup.Machine, err error) {
+	if !wantsRelay(ctx, c, lookup.Machine{}) {
 		return m.find(ctx, c, word)
 	}
 	err = m.withLogin(ctx, c, func() (err error) {

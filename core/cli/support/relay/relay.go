@@ -41,9 +41,9 @@ import (
 	"fleet.example/fleet/core/workstation/lookup"
 )
 
-// Commands returns the commands that build() makes, with the flags for meetings and with a Reach that obeys them.
+// Commands returns the commands that build() makes, with the flags for relays and with a Reach that obeys them.
 func Commands(links reach.Reach, build func(reach.Reach) []*command.Command) []*command.Command {
-	m := &meeter{links: links, failed: map[string]error{}, unused: map[string]*localstate.Meeting{}}
+	m := &opener{links: links, failed: map[string]error{}, unused: map[string]*localstate.Relay{}}
 	via := links
 	via.Find = m.findWithLogin
 	via.Open = m.open
@@ -57,16 +57,16 @@ func addFlags(commands []*command.Command) {
 		addFlags(cmd.Sub)
 		addFlags(cmd.Verbs)
 		if cmd.Run != nil {
-			cmd.Flags = cmd.Flags.With(new(cmdflags.MeetingOptions).Flags()...)
+			cmd.Flags = cmd.Flags.With(new(cmdflags.RelayOptions).Flags()...)
 		}
 	}
 }
 
-// meeter has the meetings of one command line. It is safe for concurrent use.
-type meeter struct {
+// meeter has the relays of one command line. It is safe for concurrent use.
+type opener struct {
 	links reach.Reach
 
-	mu     sync.Mutex // held while the command asks for meetings
+	mu     sync.Mutex // held while the command asks for relays
 	client *batchcmd.Client
 	stale  bool // the client has an old login or state
 	asked  bool
@@ -76,29 +76,29 @@ type meeter struct {
 	mayLogIn atomic.Bool                  // the person has agreed, and the plane has not answered yet
 
 	unusedMu sync.Mutex
-	unused   map[string]*localstate.Meeting // asked for by this command, and not connected yet
+	unused   map[string]*localstate.Relay // asked for by this command, and not connected yet
 }
 
-// wantsMeeting reports whether the command meets a machine, instead of using its link.
-func wantsMeeting(ctx context.Context, c *factory.Call, m lookup.Machine) bool {
-	if cmdflags.MeetingOptionsOf(c.Call).ViaDepot || isAllowed(ctx, m) {
+// wantsRelay reports whether the command meets a machine, instead of using its link.
+func wantsRelay(ctx context.Context, c *factory.Call, m lookup.Machine) bool {
+	if cmdflags.RelayOptionsOf(c.Call).ViaDepot || isAllowed(ctx, m) {
 		return true
 	}
 	if m.Link != nil || !c.Interactive() || fanout.Selected(ctx) != nil {
 		return false
 	}
-	chosen, err := c.Factory.MeetingDepot()
+	chosen, err := c.Factory.RelayDepot()
 	return err != nil || chosen != nil
 }
 
 // find is a fanout.Find. It trusts the plane's names no further than an order does.
-func (m *meeter) find(ctx context.Context, c *factory.Call, word string) (lookup.Machine, error) {
+func (m *opener) find(ctx context.Context, c *factory.Call, word string) (lookup.Machine, error) {
 	p, err := c.Factory.Plane()
-	if err != nil || !wantsMeeting(ctx, c, lookup.Machine{}) {
+	if err != nil || !wantsRelay(ctx, c, lookup.Machine{}) {
 		return m.links.Find(ctx, c, word)
 	}
 	if _, linked, _ := p.Links().Find(word, true); !linked {
-		named := slices.DeleteFunc(p.Meetings().All(), func(k *localstate.Meeting) bool { return k.Machine != word && k.Pass.Name != word })
+		named := slices.DeleteFunc(p.Relays().All(), func(k *localstate.Relay) bool { return k.Machine != word && k.Pass.Name != word })
 		if len(named) == 1 {
 			return lookup.Machine{ID: named[0].Machine, Name: named[0].Pass.Name}, nil
 		}
@@ -116,11 +116,11 @@ func (m *meeter) find(ctx context.Context, c *factory.Call, word string) (lookup
 }
 
 // openClient sets m.client. The caller holds m.mu.
-func (m *meeter) openClient(c *factory.Call) error {
+func (m *opener) openClient(c *factory.Call) error {
 	if m.client != nil && !m.stale {
 		return nil
 	}
-	client, err := batchcmd.OpenForMeetings(c, m.links, cmdflags.MeetingOptionsOf(c.Call).SignKey)
+	client, err := batchcmd.OpenForRelays(c, m.links, cmdflags.RelayOptionsOf(c.Call).SignKey)
 	if err != nil {
 		return err
 	}
@@ -141,9 +141,9 @@ func (m *meeter) openClient(c *factory.Call) error {
 
 var errNotInMux = errors.New("the mux does not request relayed connections")
 
-// open implements reach.Reach.Open. At a meeting, it returns when the machine has answered.
-func (m *meeter) open(ctx context.Context, c *factory.Call, machine lookup.Machine) (reach.Target, error) {
-	if !wantsMeeting(ctx, c, machine) {
+// open implements reach.Reach.Open. At a relay, it returns when the machine has answered.
+func (m *opener) open(ctx context.Context, c *factory.Call, machine lookup.Machine) (reach.Target, error) {
+	if !wantsRelay(ctx, c, machine) {
 		t, err := m.openLink(ctx, c, machine)
 		if err != nil || !m.isLockedOut(ctx, c, machine, t) {
 			return t, err
@@ -151,34 +151,34 @@ func (m *meeter) open(ctx context.Context, c *factory.Call, machine lookup.Machi
 		t.Close()
 		c.Notef("fleet: SSH refused your login at %s; connecting to %s through the depot instead", machine.Link.Host, machine.Label())
 	}
-	t, err := m.meetWithLogin(ctx, c, machine)
+	t, err := m.relayWithLogin(ctx, c, machine)
 	if err != nil {
 		return nil, err
 	}
 	return newLasting(m, t), nil
 }
 
-// meet connects at the stored meeting, or else at a new one.
-func (m *meeter) meet(ctx context.Context, c *factory.Call, machine lookup.Machine) (*target, error) {
+// meet connects at the stored relay, or else at a new one.
+func (m *opener) meet(ctx context.Context, c *factory.Call, machine lookup.Machine) (*target, error) {
 	p, err := c.Factory.Plane()
 	if err != nil {
 		return nil, err
 	}
 	for tries := 2; ; tries-- {
-		meeting := p.Meetings().Get(machine.ID)
-		if meeting == nil {
-			if meeting, err = m.requestMeeting(ctx, c, p, machine); err != nil {
+		relay := p.Relays().Get(machine.ID)
+		if relay == nil {
+			if relay, err = m.requestRelay(ctx, c, p, machine); err != nil {
 				return nil, err
 			}
 		}
-		t, err := m.connectAtDepot(ctx, c, p, machine, meeting)
+		t, err := m.connectAtDepot(ctx, c, p, machine, relay)
 		m.unusedMu.Lock()
 		own := m.unused[machine.ID] != nil
 		if err == nil {
 			delete(m.unused, machine.ID)
 		}
 		m.unusedMu.Unlock()
-		// The machine ends a meeting that has waited too long for its turn in a list.
+		// The machine ends a relay that has waited too long for its turn in a list.
 		if err == nil || tries == 0 || !isEnded(err) || (own && !errors.Is(err, errUnused)) {
 			return t, err
 		}
@@ -188,28 +188,28 @@ func (m *meeter) meet(ctx context.Context, c *factory.Call, machine lookup.Machi
 // retryLoginAfter is how long commands at a terminal go straight to the depot after a refused login.
 const retryLoginAfter = 5 * time.Minute
 
-// isLockedOut reports whether a member at a terminal needs a meeting, because the link leads to a colleague's account.
-func (m *meeter) isLockedOut(ctx context.Context, c *factory.Call, machine lookup.Machine, t reach.Target) bool {
+// isLockedOut reports whether a member at a terminal needs a relay, because the link leads to a colleague's account.
+func (m *opener) isLockedOut(ctx context.Context, c *factory.Call, machine lookup.Machine, t reach.Target) bool {
 	// The mux runs a command only over a connection that is open.
 	if machine.Link == nil || machine.Link.Sudo() || m.links.Behalf != nil {
 		return false
 	}
-	if !isFew(ctx) && !wantsMeeting(ctx, c, lookup.Machine{}) {
+	if !isFew(ctx) && !wantsRelay(ctx, c, lookup.Machine{}) {
 		return false
 	}
 	p, err := c.Factory.Plane()
 	if err != nil || p.Team() == nil || p.Login().HasLimitedKey() {
 		return false
 	}
-	if _, err := meetingDepot(c); err != nil {
+	if _, err := relayDepot(c); err != nil {
 		return false
 	}
-	isMeeting := p.Meetings().Get(machine.ID) != nil
-	return (isMeeting && p.Links().RefusedWithin(*machine.Link, retryLoginAfter)) || reach.TryLogin(ctx, t)
+	isRelay := p.Relays().Get(machine.ID) != nil
+	return (isRelay && p.Links().RefusedWithin(*machine.Link, retryLoginAfter)) || reach.TryLogin(ctx, t)
 }
 
-// requestMeeting returns a meeting with the machine. The first call asks all selected machines that have none.
-func (m *meeter) requestMeeting(ctx context.Context, c *factory.Call, p *localstate.Plane, machine lookup.Machine) (*localstate.Meeting, error) {
+// requestRelay returns a relay with the machine. The first call asks all selected machines that have none.
+func (m *opener) requestRelay(ctx context.Context, c *factory.Call, p *localstate.Plane, machine lookup.Machine) (*localstate.Relay, error) {
 	if m.links.Behalf != nil {
 		return nil, errNotInMux
 	}
@@ -218,7 +218,7 @@ func (m *meeter) requestMeeting(ctx context.Context, c *factory.Call, p *localst
 	if err := m.failed[machine.ID]; err != nil {
 		return nil, err
 	}
-	chosen, err := meetingDepot(c)
+	chosen, err := relayDepot(c)
 	if err != nil {
 		return nil, err
 	}
@@ -228,40 +228,40 @@ func (m *meeter) requestMeeting(ctx context.Context, c *factory.Call, p *localst
 	if err := m.openClient(c); err != nil {
 		return nil, err
 	}
-	unlock, err := p.Meetings().Lock(ctx)
+	unlock, err := p.Relays().Lock(ctx)
 	if err != nil {
 		return nil, err
 	}
 	defer unlock()
-	if meeting := p.Meetings().Get(machine.ID); meeting != nil {
-		return meeting, nil
+	if relay := p.Relays().Get(machine.ID); relay != nil {
+		return relay, nil
 	}
 	machines := []lookup.Machine{machine}
 	if all := fanout.Selected(ctx); all != nil && !m.asked {
 		machines = slices.DeleteFunc(slices.Clone(all), func(other lookup.Machine) bool {
-			isWanted := other.ID == machine.ID || wantsMeeting(ctx, c, other)
-			return !isWanted || p.Meetings().Get(other.ID) != nil
+			isWanted := other.ID == machine.ID || wantsRelay(ctx, c, other)
+			return !isWanted || p.Relays().Get(other.ID) != nil
 		})
 	} else if err := m.announceWait(ctx, c.Call, machine); err != nil {
 		return nil, err
 	}
 	m.asked = true
 	m.submitInvitations(ctx, p, chosen, machines)
-	if meeting := p.Meetings().Get(machine.ID); m.failed[machine.ID] == nil && meeting != nil {
-		return meeting, nil
+	if relay := p.Relays().Get(machine.ID); m.failed[machine.ID] == nil && relay != nil {
+		return relay, nil
 	}
 	return nil, m.failureOf(machine)
 }
 
-func (m *meeter) failureOf(machine lookup.Machine) error {
+func (m *opener) failureOf(machine lookup.Machine) error {
 	if err := m.failed[machine.ID]; err != nil {
 		return err
 	}
 	return fmt.Errorf("cannot read the record of the relayed connection to %s", machine.Label())
 }
 
-// submitInvitations submits the orders, and records a meeting or a failure for each machine. The caller holds m.mu.
-func (m *meeter) submitInvitations(ctx context.Context, p *localstate.Plane, chosen depot.Location, machines []lookup.Machine) {
+// submitInvitations submits the orders, and records a relay or a failure for each machine. The caller holds m.mu.
+func (m *opener) submitInvitations(ctx context.Context, p *localstate.Plane, chosen depot.Location, machines []lookup.Machine) {
 	results, err := m.client.Invite(ctx, chosen, machines)
 	if refusal, is := errors.AsType[*depot.Refusal](err); is && refusal.Status == http.StatusForbidden && p.Login().HasLimitedKey() {
 		err = fault.Of(err).WithHint(localstate.LimitedKeyHint)
@@ -274,18 +274,18 @@ func (m *meeter) submitInvitations(ctx context.Context, p *localstate.Plane, cho
 			continue
 		}
 		r := results[i]
-		if r.Meeting != nil {
-			m.unused[machine.ID] = r.Meeting
+		if r.Relay != nil {
+			m.unused[machine.ID] = r.Relay
 		}
 		if r.Err == nil {
-			r.Err = p.Meetings().Keep(r.Meeting)
+			r.Err = p.Relays().Keep(r.Relay)
 		}
 		m.failed[machine.ID] = r.Err
 	}
 }
 
-func meetingDepot(c *factory.Call) (depot.Location, error) {
-	chosen, err := c.Factory.MeetingDepot()
+func relayDepot(c *factory.Call) (depot.Location, error) {
+	chosen, err := c.Factory.RelayDepot()
 	switch {
 	case err != nil:
 		return depot.Location{}, err
@@ -298,7 +298,7 @@ func meetingDepot(c *factory.Call) (depot.Location, error) {
 }
 
 // announceWait tells a person how long the wait is. It returns an error for a machine that is away, before anything is signed.
-func (m *meeter) announceWait(ctx context.Context, c *command.Call, machine lookup.Machine) error {
+func (m *opener) announceWait(ctx context.Context, c *command.Call, machine lookup.Machine) error {
 	row, err := m.client.Client.Machine(ctx, machine.ID)
 	if err != nil {
 		return nil // a token may lack the scope; the order then shows the same
@@ -320,26 +320,26 @@ func (m *meeter) announceWait(ctx context.Context, c *command.Call, machine look
 // withdrawWithin limits how long a command that ends waits for the plane.
 const withdrawWithin = 5 * time.Second
 
-// withdrawUnused cancels the orders that still wait. A machine that has claimed its order ends the meeting by itself, and
+// withdrawUnused cancels the orders that still wait. A machine that has claimed its order ends the relay by itself, and
 // until then the next command can use it.
-func (m *meeter) withdrawUnused() {
+func (m *opener) withdrawUnused() {
 	ctx, cancel := context.WithTimeout(context.Background(), withdrawWithin)
 	defer cancel()
 	m.unusedMu.Lock()
 	defer m.unusedMu.Unlock()
-	for _, meeting := range m.unused {
-		withdrawOrder(ctx, m.client.Plane, m.client.Client, meeting)
+	for _, relay := range m.unused {
+		withdrawOrder(ctx, m.client.Plane, m.client.Client, relay)
 	}
 }
 
-func withdrawOrder(ctx context.Context, p *localstate.Plane, client *planeclient.Client, meeting *localstate.Meeting) {
-	if _, err := client.CancelOrder(ctx, meeting.Machine, meeting.Order); err == nil {
-		p.Meetings().Drop(meeting)
+func withdrawOrder(ctx context.Context, p *localstate.Plane, client *planeclient.Client, relay *localstate.Relay) {
+	if _, err := client.CancelOrder(ctx, relay.Machine, relay.Order); err == nil {
+		p.Relays().Drop(relay)
 	}
 }
 
 // openLink is Open for a link. Its errors name the other way, if there is a depot.
-func (m *meeter) openLink(ctx context.Context, c *factory.Call, machine lookup.Machine) (reach.Target, error) {
+func (m *opener) openLink(ctx context.Context, c *factory.Call, machine lookup.Machine) (reach.Target, error) {
 	t, err := m.links.Open(ctx, c, machine)
 	if err != nil {
 		return nil, suggestViaDepot(c, err)
@@ -359,7 +359,7 @@ func suggestViaDepot(c *factory.Call, err error) error {
 		return fault.New(f.Exit, f.Code, "your key is limited, and cannot connect to a machine").
 			WithHint("a limited key works only with fleet run; fleet team status shows what it may run")
 	}
-	if chosen, _ := c.Factory.MeetingDepot(); chosen == nil {
+	if chosen, _ := c.Factory.RelayDepot(); chosen == nil {
 		return err
 	}
 	return f.WithHint("%s", strings.TrimSpace("to connect through the depot, add --via-depot\n"+f.Hint))

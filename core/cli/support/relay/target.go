@@ -28,45 +28,45 @@ import (
 const (
 	// askPlaneAfter is how long a connection may take before the plane is asked what has become of the order.
 	askPlaneAfter = 500 * time.Millisecond
-	// comeWithin is how long a machine that has started its meeting has to come to the depot.
+	// comeWithin is how long a machine that has started its relay has to come to the depot.
 	comeWithin = time.Minute
 	// explainAfter is how long a connection may take before fleet says that it cannot ask the plane. It gives up after
 	// withoutPlane, which leaves time for a second key exchange.
 	explainAfter = 2 * time.Second
 	withoutPlane = 15 * time.Second
-	// useEvery is how often a command uses its meeting, so that a forward without connections keeps it open.
+	// useEvery is how often a command uses its relay, so that a forward without connections keeps it open.
 	useEvery = time.Minute
 )
 
-// target is a reach.Target at a meeting.
+// target is a reach.Target at a relay.
 type target struct {
 	reach.Target
-	meeter  *meeter
+	opener  *opener
 	call    *factory.Call
 	plane   *localstate.Plane
 	machine lookup.Machine
-	meeting *localstate.Meeting
+	relay   *localstate.Relay
 
 	stop    context.CancelFunc
 	keeping sync.WaitGroup
 }
 
 // connectAtDepot returns a target when the machine has answered at the depot.
-func (m *meeter) connectAtDepot(ctx context.Context, c *factory.Call, p *localstate.Plane, machine lookup.Machine, meeting *localstate.Meeting) (*target, error) {
+func (m *opener) connectAtDepot(ctx context.Context, c *factory.Call, p *localstate.Plane, machine lookup.Machine, relay *localstate.Relay) (*target, error) {
 	key, err := p.Machines().Key(machine.ID)
 	if err != nil {
 		return nil, err
 	}
 	route := proxy.FromEnv(c.Getenv)
-	pass := meeting.Pass
+	pass := relay.Pass
 	pass.HostKey = string(key)
 	pass.Proxy = route.URL.Reveal()
 	pass.NoProxy = route.NoProxy
-	inner, err := m.links.OpenMeeting(ctx, c, machine, &pass)
+	inner, err := m.links.OpenRelay(ctx, c, machine, &pass)
 	if err != nil {
 		return nil, err
 	}
-	t := &target{Target: inner, meeter: m, call: c, plane: p, machine: machine, meeting: meeting}
+	t := &target{Target: inner, opener: m, call: c, plane: p, machine: machine, relay: relay}
 	if err := t.connectWhileWatching(ctx, true, t.awaitMachine); err != nil {
 		inner.Close()
 		return nil, err
@@ -114,7 +114,7 @@ func (t *target) Token(ctx context.Context, renew bool) (token secret.Text, err 
 	return token, err
 }
 
-// Close implements reach.Target. The meeting stays open for further commands.
+// Close implements reach.Target. The relay stays open for further commands.
 func (t *target) Close() error {
 	t.stop()
 	t.keeping.Wait()
@@ -140,10 +140,10 @@ func (t *target) connectWhileWatching(ctx context.Context, first bool, connect f
 	return err
 }
 
-// readOrderOnce returns an error if the plane says that the meeting is over. Its depot may have been replaced since. It also
+// readOrderOnce returns an error if the plane says that the relay is over. Its depot may have been replaced since. It also
 // gives up if both the depot and the plane refuse the person, as they do after fleet team rm.
 func (t *target) readOrderOnce(ctx context.Context, first bool, fromDepot error) error {
-	if time.Now().After(t.meeting.Until) {
+	if time.Now().After(t.relay.Until) {
 		return t.endedError(errUnused)
 	}
 	p, client, err := t.call.Factory.Connect()
@@ -154,7 +154,7 @@ func (t *target) readOrderOnce(ctx context.Context, first bool, fromDepot error)
 	}
 	ctx, cancel := context.WithTimeout(ctx, withdrawWithin)
 	defer cancel()
-	o, err := batch.NewResults(p, client).Order(ctx, t.meeting.Machine, t.meeting.Order)
+	o, err := batch.NewResults(p, client).Order(ctx, t.relay.Machine, t.relay.Order)
 	if err != nil && !first && fault.Of(err).Code == wire.CodeLoginRequired && fault.Of(fromDepot).Code == "depot_refused" {
 		return t.endedError(errors.New("the depot refused your connection, and the plane no longer accepts your login"))
 	}
@@ -167,7 +167,7 @@ func (t *target) watchOrder(ctx context.Context, first bool) error {
 		return nil
 	}
 	began := time.Now()
-	if began.After(t.meeting.Until) {
+	if began.After(t.relay.Until) {
 		return t.endedError(errUnused)
 	}
 	deadline := began.Add(comeWithin)
@@ -189,11 +189,11 @@ func (t *target) watchOrder(ctx context.Context, first bool) error {
 		}
 		switch waited := askPlaneAfter + time.Since(began); {
 		case planeErr == nil, waited < explainAfter, ctx.Err() != nil:
-		case (first || t.meeter.person.Load() != nil) && t.meeter.offersLogin(ctx, t.call, planeErr), !answered && waited >= withoutPlane:
+		case (first || t.opener.person.Load() != nil) && t.opener.offersLogin(ctx, t.call, planeErr), !answered && waited >= withoutPlane:
 			return t.errWithoutPlane(planeErr)
 		case !explained:
 			explained = true
-			t.meeter.notef(t.call.Call, "%s", t.errWithoutPlane(planeErr))
+			t.opener.notef(t.call.Call, "%s", t.errWithoutPlane(planeErr))
 		}
 		if pauses.Wait(ctx) != nil {
 			return nil
@@ -205,7 +205,7 @@ func (t *target) watchOrder(ctx context.Context, first bool) error {
 	return fault.New(fault.Unreachable, wire.CodeNotAtDepot, "%s did not connect to the depot within a minute", t.machine.Label())
 }
 
-// askPlane reads the meeting's order. It connects each time, because the person may have logged in meanwhile.
+// askPlane reads the relay's order. It connects each time, because the person may have logged in meanwhile.
 func (t *target) askPlane(ctx context.Context, within time.Duration) (wire.OrderRecord, error) {
 	p, client, err := t.call.Factory.Connect()
 	if err != nil {
@@ -213,7 +213,7 @@ func (t *target) askPlane(ctx context.Context, within time.Duration) (wire.Order
 	}
 	ctx, cancel := context.WithTimeout(ctx, within)
 	defer cancel()
-	o, err := batch.NewResults(p, client).Order(ctx, t.meeting.Machine, t.meeting.Order)
+	o, err := batch.NewResults(p, client).Order(ctx, t.relay.Machine, t.relay.Order)
 	if err != nil && ctx.Err() != nil {
 		err = fault.New(fault.Unreachable, "plane_unreachable", "the plane %s is not responding", p.URL())
 	}
@@ -231,13 +231,13 @@ func (t *target) reasonToGiveUp(o wire.OrderRecord, err error, first bool) error
 		return reason == wire.Absent || reason == wire.Never || reason == wire.LifecycleStopped
 	})
 	switch {
-	case fault.CodeOf(err) == wire.CodeNotFound && (first || t.meeter.person.Load() != nil):
-		t.plane.Meetings().Drop(t.meeting)
+	case fault.CodeOf(err) == wire.CodeNotFound && (first || t.opener.person.Load() != nil):
+		t.plane.Relays().Drop(t.relay)
 		return t.endedError(ranOut{errors.New("the plane has no record of the connection request")})
 	case err != nil:
 		return nil
 	case wire.OrderEnded(o.State):
-		t.plane.Meetings().Drop(t.meeting)
+		t.plane.Relays().Drop(t.relay)
 		return t.explainEnd(o)
 	case away >= 0:
 		return errAway(t.machine, o.WaitsFor[away])
@@ -254,26 +254,26 @@ func errAway(m lookup.Machine, state string) error {
 		WithHint("to queue a command for it: fleet run %s -- CMD", command.Quote(m.Label()))
 }
 
-// ranOut is an end of a meeting that nobody has decided, so another meeting can follow.
+// ranOut is an end of a relay that nobody has decided, so another relay can follow.
 type ranOut struct{ error }
 
 var errUnused error = ranOut{errors.New("it was idle for five minutes, or reached its eight-hour limit")}
 
-// exitWords explains the exit codes of a meeting.
+// exitWords explains the exit codes of a relay.
 var exitWords = map[int]string{
-	wire.ExitMeetingNoDepot:   "the machine cannot reach the depot",
-	wire.ExitMeetingPin:       "the machine reached a server that does not match the depot's pin",
-	wire.ExitMeetingRefused:   "the depot refused the machine",
-	wire.ExitMeetingUntrusted: "your key no longer has full access to the machine",
-	wire.ExitMeetingStopped:   "a user stopped the agent or turned off relayed connections",
+	wire.ExitRelayNoDepot:   "the machine cannot reach the depot",
+	wire.ExitRelayPin:       "the machine reached a server that does not match the depot's pin",
+	wire.ExitRelayRefused:   "the depot refused the machine",
+	wire.ExitRelayUntrusted: "your key no longer has full access to the machine",
+	wire.ExitRelayStopped:   "a user stopped the agent or turned off relayed connections",
 }
 
-// explainEnd returns the error for a meeting whose order has ended.
+// explainEnd returns the error for a relay whose order has ended.
 func (t *target) explainEnd(o wire.OrderRecord) error {
 	switch {
 	case o.Succeeded():
 		return t.endedError(errUnused)
-	case o.Code == wire.OrderMeetingsOff:
+	case o.Code == wire.OrderRelaysOff:
 		return t.endedError(errors.New("the machine's owner turned off relayed connections"))
 	case o.Code == wire.OrderNotAllowed:
 		return t.endedError(errors.New("only a signer with full access can request a relayed connection"))
@@ -283,7 +283,7 @@ func (t *target) explainEnd(o wire.OrderRecord) error {
 		return t.endedError(ranOut{errors.New("the machine shut down or crashed")})
 	case o.State == wire.OrderExpired:
 		return t.endedError(ranOut{errors.New("the machine did not fetch the connection request in time")})
-	case o.Exit != nil && *o.Exit == wire.ExitMeetingNoDepot:
+	case o.Exit != nil && *o.Exit == wire.ExitRelayNoDepot:
 		return t.endedError(ranOut{errors.New(exitWords[*o.Exit])})
 	case o.Exit != nil && exitWords[*o.Exit] != "":
 		return t.endedError(errors.New(exitWords[*o.Exit]))
@@ -293,11 +293,11 @@ func (t *target) explainEnd(o wire.OrderRecord) error {
 		return t.endedError(errors.New(f.Msg)).WithHint("%s", f.Hint)
 	}
 	return t.endedError(errors.New("it failed on the machine")).WithHint("%s",
-		command.Quote("fleet", "run", t.machine.Label(), "--", "sh", "-c", `"$FLEET_AGENTD" output `+t.meeting.Order))
+		command.Quote("fleet", "run", t.machine.Label(), "--", "sh", "-c", `"$FLEET_AGENTD" output `+t.relay.Order))
 }
 
 func (t *target) endedError(why error) *fault.Error {
-	return fault.New(fault.Refused, wire.CodeMeetingEnded, "no relayed connection to %s: %w", t.machine.Label(), why)
+	return fault.New(fault.Refused, wire.CodeRelayEnded, "no relayed connection to %s: %w", t.machine.Label(), why)
 }
 
-func isEnded(err error) bool { return fault.Of(err).Code == wire.CodeMeetingEnded }
+func isEnded(err error) bool { return fault.Of(err).Code == wire.CodeRelayEnded }

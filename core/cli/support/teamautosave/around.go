@@ -98,7 +98,7 @@ func isLearnedByJob(c *factory.Call, p *localstate.Plane) bool {
 func isOnlyLearned(p *localstate.Plane) bool {
 	changes, err := p.Changes().All()
 	isChosen := func(change localstate.TeamChange) bool {
-		return change.Kind != localstate.ChangeKey && change.Kind != localstate.ChangeAddress
+		return change.Kind != localstate.ChangeKey && change.Kind != localstate.ChangeAudienceKey
 	}
 	return err == nil && !slices.ContainsFunc(changes, isChosen)
 }

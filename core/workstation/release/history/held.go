@@ -88,7 +88,7 @@ func (r *Release) CheckStillFull(v *Revision) error {
 // added with --on must not reach other machines through a release.
 func (r *Release) WithinReach(v *Revision, matches func(*Machine) bool) func(*Machine) bool {
 	origin := v.Origin()
-	return func(m *Machine) bool { return matches(m) && r.Rights.Reaches(origin, m.Address) }
+	return func(m *Machine) bool { return matches(m) && r.Rights.Reaches(origin, m.AudienceKey) }
 }
 
 // CheckPublisher returns an error if the version is unreadable, or if its author would not be allowed to publish it

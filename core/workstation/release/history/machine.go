@@ -13,10 +13,10 @@ import (
 // Machine combines a machine's signed entry in the team directory with the plane's report about it.
 type Machine struct {
 	// ID, Name and Labels come from the team directory, not from the plane.
-	ID, Name string
-	Labels   map[string]string
-	Report   wire.ReleaseMachine
-	Address  string // the machine's audience and encryption key; empty if this workstation does not know them
+	ID, Name    string
+	Labels      map[string]string
+	Report      wire.ReleaseMachine
+	AudienceKey string // the machine's audience and encryption key; empty if this workstation does not know them
 }
 
 // DisplayName returns the machine's name, or else its ID.

@@ -56,7 +56,7 @@ func (s entrySearch) use(source *history.Revision) setUse {
 	switch {
 	case m != nil && source.NewEntries && !source.Selects(m):
 		return skipSet
-	case m != nil && !r.Rights.Reaches(source.EntriesBy, m.Address): // a key with --on must not bring files to other machines
+	case m != nil && !r.Rights.Reaches(source.EntriesBy, m.AudienceKey): // a key with --on must not bring files to other machines
 		return skipOutOfReach
 	case isOver && source.NewEntries && source.CopiedFrom == 0 && source.Content != nil: // it has replaced a secret that may have leaked
 		return endSearch

@@ -45,8 +45,8 @@ func NewEntrySet(s *Shelf, r *history.Release, id history.SetID, now time.Time) 
 // copyTag returns the key under which a machine's copy of a per-machine file is stored. It is a hash, so it reveals
 // nothing to someone who does not know the machine's audience and encryption key. It includes the file's name, so a
 // copy for a label is found only while the machine has that label.
-func copyTag(address order.Address, name string) string {
-	sum := sha256.Sum256([]byte(address.String() + "\x00" + name))
+func copyTag(audienceKey order.AudienceKey, name string) string {
+	sum := sha256.Sum256([]byte(audienceKey.String() + "\x00" + name))
 	return hex.EncodeToString(sum[:16])
 }
 
@@ -188,21 +188,21 @@ func (s *EntrySet) SealedEntry(ctx context.Context, to batch.EachReceiver) (each
 	case err != nil:
 		return nil, "", err
 	case chosen == history.OwnCopy:
-		return s.copies[copyTag(to.Address, name)], name, nil
+		return s.copies[copyTag(to.AudienceKey, name)], name, nil
 	case chosen == history.AdmissionCopy:
 		return s.recent[copyTag(to.OneTime, name)], name, nil
 	}
-	each, err = s.sealCopy(to.Address, name)
+	each, err = s.sealCopy(to.AudienceKey, name)
 	return each, name, err
 }
 
-func (s *EntrySet) sealCopy(address order.Address, name string) (*wire.OrderEach, error) {
+func (s *EntrySet) sealCopy(audienceKey order.AudienceKey, name string) (*wire.OrderEach, error) {
 	entry := s.ByName[name]
-	each, err := batch.SealEach(s.EachName, entry.Archive, entry.Digest, address)
+	each, err := batch.SealEach(s.EachName, entry.Archive, entry.Digest, audienceKey)
 	if err != nil {
 		return nil, err
 	}
-	tag := copyTag(address, name)
+	tag := copyTag(audienceKey, name)
 	s.copies[tag] = each
 	s.newCopies[tag] = each
 	return each, nil
@@ -211,7 +211,7 @@ func (s *EntrySet) sealCopy(address order.Address, name string) (*wire.OrderEach
 // storedCopy reports what kind of copy of the named file the depot has for a machine.
 func (s *EntrySet) storedCopy(to batch.EachReceiver, name string) history.Copy {
 	fits := func(each *wire.OrderEach) bool { return each != nil && each.Name == s.EachName }
-	if fits(s.copies[copyTag(to.Address, name)]) {
+	if fits(s.copies[copyTag(to.AudienceKey, name)]) {
 		return history.OwnCopy
 	}
 	switch tag := copyTag(to.OneTime, name); {

@@ -56,11 +56,11 @@ func TestJobPassesOnEntryOfAdmissionFor24Days(t *testing.T) { // R53
 		store.files[o.Name] = file
 		r.Objects = append(r.Objects, o)
 	}
-	memberSeals := func(address order.Address, digest string) {
+	memberSeals := func(audienceKey order.AudienceKey, digest string) {
 		h := s.Header(history.KindCopies, r.Name, set.Entries)
-		memberWrites(h, history.CopiesDoc{Header: h, At: now, Copies: map[string]*wire.OrderEach{copyTag(address, "kiosk"): {Name: set.EachName, Digest: digest}}})
+		memberWrites(h, history.CopiesDoc{Header: h, At: now, Copies: map[string]*wire.OrderEach{copyTag(audienceKey, "kiosk"): {Name: set.EachName, Digest: digest}}})
 	}
-	kiosk := batch.EachReceiver{Name: "kiosk", Address: order.Address{Audience: "own"}, OneTime: order.Address{Audience: "admission"}}
+	kiosk := batch.EachReceiver{Name: "kiosk", AudienceKey: order.AudienceKey{Audience: "own"}, OneTime: order.AudienceKey{Audience: "admission"}}
 	jobGets := func(want string) {
 		t.Helper()
 		each, _, err := NewEntrySet(s, r, set, now).SealedEntry(t.Context(), kiosk)
@@ -85,7 +85,7 @@ func TestJobPassesOnEntryOfAdmissionFor24Days(t *testing.T) { // R53
 	now = now.Add(time.Second)
 	jobGets("encrypted for the machine's admission more than 24 days ago")
 
-	memberSeals(kiosk.Address, "copy for its own key")
+	memberSeals(kiosk.AudienceKey, "copy for its own key")
 	now = now.AddDate(1, 0, 0)
 	jobGets("copy for its own key")
 }

@@ -98,11 +98,11 @@ func readMachines(p *localstate.Plane, report wire.ReleaseReport) (machines []*h
 		if entry.ID == "" {
 			continue
 		}
-		address, err := p.Machines().Address(row.ID)
+		audienceKey, err := p.Machines().AudienceKey(row.ID)
 		if err != nil {
 			return nil, err
 		}
-		machines = append(machines, &history.Machine{ID: entry.ID, Name: entry.Name, Labels: entry.Labels, Report: row, Address: address.Value})
+		machines = append(machines, &history.Machine{ID: entry.ID, Name: entry.Name, Labels: entry.Labels, Report: row, AudienceKey: audienceKey.Value})
 	}
 	slices.SortFunc(machines, func(x, y *history.Machine) int {
 		return cmp.Or(nameset.Compare(x.Name, y.Name), cmp.Compare(x.ID, y.ID))

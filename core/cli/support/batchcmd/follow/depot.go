@@ -32,8 +32,8 @@ type Depot struct {
 	Key       *depot.Key
 	KeyAdvice string // see localstate.Depot
 	Plane     Plane
-	// Address returns a machine's stored encryption key and audience. The audience locates its output in the depot.
-	Address func(machine string) (localstate.Address, error)
+	// AudienceKey returns a machine's stored encryption key and audience. The audience locates its output in the depot.
+	AudienceKey func(machine string) (localstate.AudienceKey, error)
 	// Signer returns the key that must have signed the output of an order, or "". The function can be nil.
 	Signer func(machine, batch, order string) (machinekey.Public, error)
 	// OneTime returns the one-time keys of a machine's admission, to which orders were addressed before it joined. The
@@ -53,7 +53,7 @@ func NewDepot(d *localstate.Depot, f *batch.Finder) *Depot {
 	if d == nil {
 		return nil
 	}
-	return &Depot{Storage: d, Key: d.Key, KeyAdvice: d.KeyAdvice, Plane: f.Results, Address: f.Plane.Machines().Address, Signer: f.Store.OrderSigner,
+	return &Depot{Storage: d, Key: d.Key, KeyAdvice: d.KeyAdvice, Plane: f.Results, AudienceKey: f.Plane.Machines().AudienceKey, Signer: f.Store.OrderSigner,
 		OneTime: f.Plane.Admissions().OneTimeKeys, Skip: map[string]bool{}}
 }
 
@@ -77,21 +77,21 @@ var ErrNotUploaded = errors.New("the machine has not uploaded it yet, or it expi
 
 // address returns a machine's encryption key and audience, or the zero value if the depot cannot have output from it. d
 // may be nil.
-func (d *Depot) address(machine string) order.Address {
+func (d *Depot) address(machine string) order.AudienceKey {
 	if d == nil || d.Skip[machine] {
-		return order.Address{}
+		return order.AudienceKey{}
 	}
-	known, _ := d.Address(machine)
-	address, _ := order.ParseAddress(known.Value)
-	return cmp.Or(address, d.oneTime(machine))
+	known, _ := d.AudienceKey(machine)
+	audienceKey, _ := order.ParseAudienceKey(known.Value)
+	return cmp.Or(audienceKey, d.oneTime(machine))
 }
 
-func (d *Depot) oneTime(machine string) order.Address {
+func (d *Depot) oneTime(machine string) order.AudienceKey {
 	if d.OneTime == nil {
-		return order.Address{}
+		return order.AudienceKey{}
 	}
 	keys, _ := d.OneTime(machine) // without them, the output is missing
-	return keys.Address
+	return keys.AudienceKey
 }
 
 // Reaches reports whether the depot may have output of the machine. d may be nil.

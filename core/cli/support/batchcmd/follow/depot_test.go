@@ -80,10 +80,10 @@ func (s *shelf) Order(context.Context, string, string) (wire.OrderRecord, error)
 
 func (s *shelf) print(from int64) (printed string, err error) {
 	var out strings.Builder
-	address := func(string) (localstate.Address, error) {
-		return localstate.Address{Value: s.audience + "." + s.key.Reader()}, nil
+	address := func(string) (localstate.AudienceKey, error) {
+		return localstate.AudienceKey{Value: s.audience + "." + s.key.Reader()}, nil
 	}
-	d := &Depot{Storage: s, Key: s.key, Plane: s, Address: address}
+	d := &Depot{Storage: s, Key: s.key, Plane: s, AudienceKey: address}
 	d.Signer = func(_, _, _ string) (machinekey.Public, error) { return s.recorded, nil }
 	call := &command.Call{Stdout: command.NewText(&out), Stderr: command.NewText(&out), Getenv: func(string) string { return "" }}
 	err = d.print(s.t.Context(), fanout.Alone(factory.CallOf(call), lookup.Machine{ID: "m"}), "o", from)

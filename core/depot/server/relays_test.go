@@ -12,18 +12,18 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-func (f *fixture) meetingRoom() depot.MeetingRoom {
-	room, err := f.ReserveMeetings(f.t.Context(), need(f.signer, wire.NamespaceRoom, time.Hour, 0))
+func (f *fixture) relayRoom() depot.RelayRoom {
+	room, err := f.ReserveRelays(f.t.Context(), need(f.signer, wire.NamespaceRoom, time.Hour, 0))
 	must(f.t, err)
 	return room
 }
 
-func (f *fixture) arrive(place wire.MeetingPlace, as depot.Party) (*depot.Waiting, error) {
+func (f *fixture) arrive(place wire.RelayPlace, as depot.Party) (*depot.Waiting, error) {
 	place.URL = f.url // a restart changes the port
 	return depot.Arrive(f.t.Context(), place, as, depot.Route{})
 }
 
-func (f *fixture) join(person, machine wire.MeetingPlace) (a, b net.Conn) {
+func (f *fixture) join(person, machine wire.RelayPlace) (a, b net.Conn) {
 	first, err := f.arrive(person, depot.Person)
 	must(f.t, err)
 	second, err := f.arrive(machine, depot.Machine)
@@ -46,9 +46,9 @@ func wantRefusal(t *testing.T, err error, status int) {
 	}
 }
 
-func TestMeetingPlaceJoinsItsPartiesAfterRestart(t *testing.T) { // R50
+func TestRelayPlaceJoinsItsPartiesAfterRestart(t *testing.T) { // R50
 	f := newFixture(t)
-	person, machine := f.meetingRoom().NewPlace()
+	person, machine := f.relayRoom().NewPlace()
 	_, cut := f.join(person, machine)
 	f.stop()
 	if _, err := cut.Read(make([]byte, 1)); err == nil {
@@ -65,9 +65,9 @@ func TestMeetingPlaceJoinsItsPartiesAfterRestart(t *testing.T) { // R50
 
 func TestDepotIsNoOpenRelay(t *testing.T) { // R50
 	f := newFixture(t)
-	_, err := f.ReserveMeetings(t.Context(), need(newSigner(t), wire.NamespaceRoom, time.Hour, 0))
+	_, err := f.ReserveRelays(t.Context(), need(newSigner(t), wire.NamespaceRoom, time.Hour, 0))
 	wantRefusal(t, err, http.StatusForbidden)
-	room := f.meetingRoom()
+	room := f.relayRoom()
 	person, machine := room.NewPlace()
 	_, err = f.arrive(machine, depot.Person)
 	wantRefusal(t, err, http.StatusForbidden)

@@ -32,7 +32,7 @@ func TestDepotCannotAnswerInPlaceOfMachine(t *testing.T) { // R50
 		{"other key", recorded, stranger, authority, false},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			cert := &ssh.Certificate{Key: c.key.PublicKey(), CertType: ssh.HostCert, ValidPrincipals: []string{wire.MeetingVerb}, ValidBefore: ssh.CertTimeInfinity}
+			cert := &ssh.Certificate{Key: c.key.PublicKey(), CertType: ssh.HostCert, ValidPrincipals: []string{wire.RelayVerb}, ValidBefore: ssh.CertTimeInfinity}
 			signed := cert.SignCert(rand.Reader, c.by)
 			hostKey, certified := ssh.NewCertSigner(cert, c.key)
 			listener, err := net.Listen("tcp", "127.0.0.1:0")
@@ -54,8 +54,8 @@ func TestDepotCannotAnswerInPlaceOfMachine(t *testing.T) { // R50
 			if err != nil {
 				t.Fatal(err)
 			}
-			pass := &wire.MeetingPass{Name: "kiosk", Seed: make([]byte, ed25519.SeedSize), HostKey: c.recorded}
-			conn, err := logInAtMeeting(t.Context(), stream, pass, authority.PublicKey())
+			pass := &wire.RelayPass{Name: "kiosk", Seed: make([]byte, ed25519.SeedSize), HostKey: c.recorded}
+			conn, err := logInAtRelay(t.Context(), stream, pass, authority.PublicKey())
 			if err == nil {
 				defer conn.Close()
 			}

@@ -1,4 +1,4 @@
-package meeting
+package relay
 
 import (
 	"bufio"
@@ -32,23 +32,23 @@ const (
 // streamLocal is the type of a channel to a UNIX socket. See section 2.4 of the file PROTOCOL of OpenSSH.
 const streamLocal = "direct-streamlocal@openssh.com"
 
-// server is an SSH server in front of the agent's sockets. A meeting and the gateway each have one.
+// server is an SSH server in front of the agent's sockets. A relay and the gateway each have one.
 type server struct {
 	config *ssh.ServerConfig
 	dial   func(ctx context.Context, socket string) (net.Conn, error)
 	origin http.Header // tells the agent who asks for a token
 	use    func() (done func())
-	// sudo decides whether new work may begin, and refused() follows each refusal. Both are nil at a meeting.
+	// sudo decides whether new work may begin, and refused() follows each refusal. Both are nil at a relay.
 	sudo    *sudoCheck
 	refused func()
-	// session serves an SSH session. It is nil at a meeting.
+	// session serves an SSH session. It is nil at a relay.
 	session func(ssh.NewChannel)
-	// loginToken answers wire.GatewayLogin. It is nil at a meeting.
+	// loginToken answers wire.GatewayLogin. It is nil at a relay.
 	loginToken func(context.Context) (string, error)
 }
 
-func (m *meeting) server() *server {
-	return &server{config: m.config, dial: m.host.dial, origin: http.Header{wire.HeaderMeeting: {m.session}}, use: m.use}
+func (m *relay) server() *server {
+	return &server{config: m.config, dial: m.host.dial, origin: http.Header{wire.HeaderRelay: {m.session}}, use: m.use}
 }
 
 func serverConfig(hostKey ssh.Signer, guest ssh.PublicKey) *ssh.ServerConfig {
@@ -197,7 +197,7 @@ func (s *server) serveChannel(ctx context.Context, request ssh.NewChannel) {
 	<-closed
 }
 
-// usedChannel counts as a use of the meeting from its first byte on. The person's side keeps unused ones in stock.
+// usedChannel counts as a use of the relay from its first byte on. The person's side keeps unused ones in stock.
 type usedChannel struct {
 	ssh.Channel
 	server *server

@@ -36,8 +36,8 @@ func (w *world) joinWithoutSSH(h *lab.Host, account, name string, enrollFlags ..
 	w.must("fleet", "wait", name, "--for", "ready", "--timeout", longTimeout)
 }
 
-// newMeetingWorld returns a world with the machine kiosk, and a function that restarts its depot.
-func newMeetingWorld(t *testing.T, moreSigners func(*world) []string) (w *world, h *lab.Host, restartDepot func()) {
+// newRelayWorld returns a world with the machine kiosk, and a function that restarts its depot.
+func newRelayWorld(t *testing.T, moreSigners func(*world) []string) (w *world, h *lab.Host, restartDepot func()) {
 	w = newWorld(t)
 	signers := moreSigners(w)
 	use, stop := w.startDepot(signers...)
@@ -112,9 +112,9 @@ func (s *typedShell) ends(words string) {
 	})
 }
 
-func TestMeetingReachesMachineWithoutSSH(t *testing.T) { // R50
+func TestRelayReachesMachineWithoutSSH(t *testing.T) { // R50
 	t.Parallel()
-	w, h, restartDepot := newMeetingWorld(t, func(*world) []string { return nil })
+	w, h, restartDepot := newRelayWorld(t, func(*world) []string { return nil })
 	w.fails(255, "add --via-depot", "exec", "kiosk", "--", "true")
 	w.fails(9, "over a relayed connection", "stop", "kiosk", "--via-depot")
 
@@ -182,7 +182,7 @@ fleet workspace create kiosk app --repo /home/dana/app.git#main >&2; fleet exec 
 		t.Errorf("want one meeting and no running order: %s", out)
 	}
 
-	w.must("fleet", "order", "cancel", "--running", w.openMeeting("kiosk"))
+	w.must("fleet", "order", "cancel", "--running", w.openRelay("kiosk"))
 	for _, command := range []*typedShell{shell, forward, reverse} {
 		command.ends("a user cancelled it")
 	}
@@ -192,7 +192,7 @@ fleet workspace create kiosk app --repo /home/dana/app.git#main >&2; fleet exec 
 	t.Run("drain", func(t *testing.T) {
 		w := w.as(t)
 		w.must("fleet", "drain", "kiosk")
-		w.must("fleet", "order", "cancel", "--running", w.openMeeting("kiosk"))
+		w.must("fleet", "order", "cancel", "--running", w.openRelay("kiosk"))
 		w.must("fleet", "undrain", "kiosk")
 		w.must("fleet", "wait", "kiosk", "--for", "ready", "--timeout", longTimeout)
 	})
@@ -200,7 +200,7 @@ fleet workspace create kiosk app --repo /home/dana/app.git#main >&2; fleet exec 
 		w := w.as(t)
 		w.must("fleet", "run", "kiosk", "--alone", "--detach", "--", "sh", "-c", "touch hung; exec sleep 600")
 		w.nothing(h, "dana", "[ -e ~/hung ] || echo the open meeting holds the order up")
-		w.must("fleet", "order", "cancel", "--running", w.openMeeting("kiosk"))
+		w.must("fleet", "order", "cancel", "--running", w.openRelay("kiosk"))
 		w.must("fleet", "file", "cat", "kiosk:copy")
 	})
 }
@@ -232,8 +232,8 @@ while ($c = $l->accept) {
 	}
 }
 
-// openMeeting returns the name of the order of a machine's open meeting.
-func (w *world) openMeeting(machine string) string {
+// openRelay returns the name of the order of a machine's open relay.
+func (w *world) openRelay(machine string) string {
 	w.t.Helper()
 	_, rest, found := strings.Cut(w.must("fleet", "show", machine), "still open (order ")
 	if !found {
@@ -245,7 +245,7 @@ func (w *world) openMeeting(machine string) string {
 
 func TestOnlyFullSignerMeets(t *testing.T) { // R50
 	t.Parallel()
-	w, h, _ := newMeetingWorld(t, func(w *world) []string {
+	w, h, _ := newRelayWorld(t, func(w *world) []string {
 		w.sys("ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", w.dir+"/colleague")
 		return []string{w.dir + "/colleague.pub"}
 	})
@@ -265,7 +265,7 @@ func TestOnlyFullSignerMeets(t *testing.T) { // R50
 		t.Errorf("want the output of the other machine: %s", r)
 	}
 
-	w.must("fleet", "order", "cancel", "--running", w.openMeeting("kiosk"))
+	w.must("fleet", "order", "cancel", "--running", w.openRelay("kiosk"))
 	w.endsShellOfRemovedMember(h)
 
 	w.sh(h, "root", "systemctl stop user@$(id -u erin)")
@@ -320,7 +320,7 @@ func (w *world) withdrawsAtInterrupt(h *lab.Host) {
 	}
 }
 
-func TestMeetingReplacesDeadLinkBesideBucket(t *testing.T) { // R50
+func TestRelayReplacesDeadLinkBesideBucket(t *testing.T) { // R50
 	t.Parallel()
 	w := newWorld(t)
 	h := w.host(lab.HostSpec{})

@@ -2,23 +2,23 @@ package cmdflags
 
 import "fleet.example/fleet/core/command"
 
-// MeetingOptions holds the flags of a command that can use a relayed connection.
-type MeetingOptions struct {
+// RelayOptions holds the flags of a command that can use a relayed connection.
+type RelayOptions struct {
 	ViaDepot bool
 	SignKey  string
 }
 
-// Flags returns the flags that MeetingOptionsOf reads.
-func (o *MeetingOptions) Flags() command.Flags {
+// Flags returns the flags that RelayOptionsOf reads.
+func (o *RelayOptions) Flags() command.Flags {
 	return command.Flags{
 		command.Bool(&o.ViaDepot, "via-depot", "connect through the depot instead of using the machine's link").Env("FLEET_VIA_DEPOT"),
 		command.String(&o.SignKey, "sign-key", "", "request a relayed connection with the SSH key in `FILE` instead of your login key"),
 	}
 }
 
-// MeetingOptionsOf returns the values of the flags. They are zero for a command that cannot use a relayed connection.
-func MeetingOptionsOf(c *command.Call) MeetingOptions {
-	var o MeetingOptions
+// RelayOptionsOf returns the values of the flags. They are zero for a command that cannot use a relayed connection.
+func RelayOptionsOf(c *command.Call) RelayOptions {
+	var o RelayOptions
 	c.Bind(o.Flags())
 	return o
 }

@@ -18,14 +18,14 @@ import (
 // fetchWithin limits how long fleet waits to fetch one machine's encryption key over SSH.
 const fetchWithin = 30 * time.Second
 
-// findAddresses looks up the encryption key of each addressee's machine. It records a failure in that addressee's Err,
+// findAudienceKeys looks up the encryption key of each addressee's machine. It records a failure in that addressee's Err,
 // and returns an error only if ctx is canceled.
-func (c *Client) findAddresses(ctx context.Context, addressees []*Addressee) error {
+func (c *Client) findAudienceKeys(ctx context.Context, addressees []*Addressee) error {
 	var group errgroup.Group
 	group.SetLimit(parallelRequests)
 	for _, a := range addressees {
 		group.Go(func() error {
-			a.address, a.Err = c.findAddress(ctx, a.Machine)
+			a.audienceKey, a.Err = c.findAudienceKey(ctx, a.Machine)
 			return nil
 		})
 	}
@@ -33,37 +33,37 @@ func (c *Client) findAddresses(ctx context.Context, addressees []*Addressee) err
 	return ctx.Err()
 }
 
-// findAddress returns the encryption key and audience that are needed to send a machine orders. If they are not stored
+// findAudienceKey returns the encryption key and audience that are needed to send a machine orders. If they are not stored
 // yet, it fetches them over SSH, or for a machine without a link, gets them from its admission.
-func (c *Client) findAddress(ctx context.Context, m lookup.Machine) (order.Address, error) {
+func (c *Client) findAudienceKey(ctx context.Context, m lookup.Machine) (order.AudienceKey, error) {
 	if m.LeftOut != nil {
-		return order.Address{}, m.LeftOut
+		return order.AudienceKey{}, m.LeftOut
 	}
-	known, err := c.Plane.Machines().Address(m.ID)
+	known, err := c.Plane.Machines().AudienceKey(m.ID)
 	if err != nil {
-		return order.Address{}, err
+		return order.AudienceKey{}, err
 	}
 	if known.Value == "" && m.Link == nil {
 		known, err = c.openAdmitted(ctx, m, known)
 		if err != nil {
-			return order.Address{}, err
+			return order.AudienceKey{}, err
 		}
 	}
 	if known.Value == "" && m.Link != nil {
-		known, err = c.fetchAddress(ctx, m, known)
+		known, err = c.fetchAudienceKey(ctx, m, known)
 	}
 	name := m.Label()
 	switch {
 	case known.Value != "":
-		return order.ParseAddress(known.Value)
+		return order.ParseAudienceKey(known.Value)
 	case ctx.Err() != nil:
-		return order.Address{}, ctx.Err()
+		return order.AudienceKey{}, ctx.Err()
 	case known.Version != "":
-		return order.Address{}, tooold.Agent(m.Label(), "for orders: it has version "+known.Version)
+		return order.AudienceKey{}, tooold.Agent(m.Label(), "for orders: it has version "+known.Version)
 	}
 	// An old agent cannot print its encryption key, so suggest an update instead.
 	if row, err := c.Client.Machine(ctx, m.ID); err == nil && row.Agent.Version != "" && len(row.Agent.Answers) == 0 {
-		return order.Address{}, fault.New(fault.Refused, tooold.CodeAgent, "the agent on %s (version %s) or the plane is too old to support orders", m.Label(), printable.Line(row.Agent.Version)).
+		return order.AudienceKey{}, fault.New(fault.Refused, tooold.CodeAgent, "the agent on %s (version %s) or the plane is too old to support orders", m.Label(), printable.Line(row.Agent.Version)).
 			WithSteps(remedy.Fix("", "update", name))
 	}
 	why := "its SSH destination is not known"
@@ -79,20 +79,20 @@ func (c *Client) findAddress(ctx context.Context, m lookup.Machine) (order.Addre
 	} else if reports, _ := c.Client.Signers(ctx, []string{m.ID}); reports[m.ID].Team != nil { // on an error, keep only the hint to fetch the key by hand
 		missing = missing.WithSteps(remedy.Look("the machine's team has its encryption key; to see how to join the team from this workstation", "overview")).AddSteps(missing.Steps()...)
 	}
-	return order.Address{}, c.Plane.Membership().OrPull(missing)
+	return order.AudienceKey{}, c.Plane.Membership().OrPull(missing)
 }
 
-// fetchAddress asks the agent for its encryption key over SSH, and stores it. The response can be trusted because the
+// fetchAudienceKey asks the agent for its encryption key over SSH, and stores it. The response can be trusted because the
 // connection verifies the machine's SSH account, host key and machine record (R5). On failure, it returns "known"
 // unchanged.
-func (c *Client) fetchAddress(ctx context.Context, m lookup.Machine, known localstate.Address) (localstate.Address, error) {
+func (c *Client) fetchAudienceKey(ctx context.Context, m lookup.Machine, known localstate.AudienceKey) (localstate.AudienceKey, error) {
 	ctx, cancel := context.WithTimeout(ctx, fetchWithin)
 	defer cancel()
 	id, err := c.Agents.Identity(ctx, m)
 	if err != nil {
 		return known, err
 	}
-	return c.Plane.Machines().LearnAddress(m.ID, *id)
+	return c.Plane.Machines().LearnAudienceKey(m.ID, *id)
 }
 
 // unlessUnknown adds a hint to run git pull to an "agent too old" error, if the machine is not in the team's directory.

@@ -13,27 +13,27 @@ import (
 	"fleet.example/fleet/core/system/filelock"
 )
 
-// Meetings stores the relayed connections that may still be open.
-type Meetings struct{ plane *Plane }
+// Relays stores the relayed connections that may still be open.
+type Relays struct{ plane *Plane }
 
-// Meetings returns the relayed connections that are stored for this plane.
-func (p *Plane) Meetings() Meetings { return Meetings{p} }
+// Relays returns the relayed connections that are stored for this plane.
+func (p *Plane) Relays() Relays { return Relays{p} }
 
-// Meeting records a relayed connection, so that later commands can reuse it instead of sending the machine another
+// Relay records a relayed connection, so that later commands can reuse it instead of sending the machine another
 // order. Pass contains an SSH key that works only for this connection.
-type Meeting struct {
-	Machine string           `json:"machine"`
-	Order   string           `json:"order"`
-	Until   time.Time        `json:"until"`
-	Pass    wire.MeetingPass `json:"pass"`
+type Relay struct {
+	Machine string         `json:"machine"`
+	Order   string         `json:"order"`
+	Until   time.Time      `json:"until"`
+	Pass    wire.RelayPass `json:"pass"`
 }
 
-const meetingDir = "meetings"
+const relayDir = "meetings"
 
 // Get returns the stored relayed connection to a machine, or nil. It deletes an expired record.
-func (s Meetings) Get(machine string) *Meeting {
-	var m *Meeting
-	if !wire.IsMachineID(machine) || durable.ReadJSON(s.plane.file(meetingDir, machine), &m) != nil || m == nil {
+func (s Relays) Get(machine string) *Relay {
+	var m *Relay
+	if !wire.IsMachineID(machine) || durable.ReadJSON(s.plane.file(relayDir, machine), &m) != nil || m == nil {
 		return nil // a new relayed connection will overwrite a damaged record
 	}
 	if time.Now().After(m.Until) {
@@ -44,8 +44,8 @@ func (s Meetings) Get(machine string) *Meeting {
 }
 
 // All returns all records.
-func (s Meetings) All() (all []*Meeting) {
-	for _, machine := range s.plane.machinesIn(meetingDir) {
+func (s Relays) All() (all []*Relay) {
+	for _, machine := range s.plane.machinesIn(relayDir) {
 		if m := s.Get(machine); m != nil {
 			all = append(all, m)
 		}
@@ -54,21 +54,21 @@ func (s Meetings) All() (all []*Meeting) {
 }
 
 // Keep writes a record. The caller holds Lock.
-func (s Meetings) Keep(m *Meeting) error { return writeJSON(s.plane.file(meetingDir, m.Machine), m) }
+func (s Relays) Keep(m *Relay) error { return writeJSON(s.plane.file(relayDir, m.Machine), m) }
 
 // Drop removes the record of m, unless a newer connection has replaced it. It ignores errors, because a stale record
 // only costs the next command one request.
-func (s Meetings) Drop(m *Meeting) {
-	var stored Meeting
-	if durable.ReadJSON(s.plane.file(meetingDir, m.Machine), &stored) == nil && stored.Order == m.Order {
-		os.Remove(s.plane.file(meetingDir, m.Machine))
+func (s Relays) Drop(m *Relay) {
+	var stored Relay
+	if durable.ReadJSON(s.plane.file(relayDir, m.Machine), &stored) == nil && stored.Order == m.Order {
+		os.Remove(s.plane.file(relayDir, m.Machine))
 	}
 }
 
 // Lock lets only one command at a time request relayed connections, so that commands that start together share a
 // connection instead of each opening one.
-func (s Meetings) Lock(ctx context.Context) (unlock func(), err error) {
-	dir, err := s.plane.subdir(meetingDir)
+func (s Relays) Lock(ctx context.Context) (unlock func(), err error) {
+	dir, err := s.plane.subdir(relayDir)
 	if err != nil {
 		return nil, err
 	}
@@ -87,12 +87,12 @@ func (s Meetings) Lock(ctx context.Context) (unlock func(), err error) {
 	return func() { lock.Close() }, nil
 }
 
-const meetingDepotFile = "meeting-depot.json"
+const relayDepotFile = "meeting-depot.json"
 
-// KeepMeetingDepot stores which built-in depot relays connections when the main depot is an S3 bucket, which cannot
+// KeepRelayDepot stores which built-in depot relays connections when the main depot is an S3 bucket, which cannot
 // relay. A nil place removes the setting.
-func (d Dirs) KeepMeetingDepot(place *depot.Location) error {
-	path, err := d.stateFile(meetingDepotFile)
+func (d Dirs) KeepRelayDepot(place *depot.Location) error {
+	path, err := d.stateFile(relayDepotFile)
 	if err != nil {
 		return err
 	}
@@ -102,9 +102,9 @@ func (d Dirs) KeepMeetingDepot(place *depot.Location) error {
 	return writeJSON(path, place)
 }
 
-// MeetingDepot returns the depot that KeepMeetingDepot stored, or nil.
-func (d Dirs) MeetingDepot() (*depot.Location, error) {
-	path, err := d.stateFile(meetingDepotFile)
+// RelayDepot returns the depot that KeepRelayDepot stored, or nil.
+func (d Dirs) RelayDepot() (*depot.Location, error) {
+	path, err := d.stateFile(relayDepotFile)
 	if err != nil || !Exists(path) {
 		return nil, nil
 	}

@@ -20,13 +20,13 @@ import (
 	"fleet.example/fleet/core/workstation/lookup"
 )
 
-// meetingOrderLife is how long an order that requests a relayed connection waits for its machine before it expires.
-const meetingOrderLife = 10 * time.Minute
+// relayOrderLife is how long an order that requests a relayed connection waits for its machine before it expires.
+const relayOrderLife = 10 * time.Minute
 
 // Invitation is the result of Invite for one machine.
 type Invitation struct {
-	Meeting *localstate.Meeting // nil unless the plane may have the order
-	Err     error
+	Relay *localstate.Relay // nil unless the plane may have the order
+	Err   error
 }
 
 // Invite sends each machine an order to open a relayed connection through a built-in depot, and returns one result per
@@ -34,14 +34,14 @@ type Invitation struct {
 // record of the batch, because these orders cannot be retried.
 func (c *Client) Invite(ctx context.Context, builtIn depot.Location, machines []lookup.Machine) ([]Invitation, error) {
 	id := wire.NewOrderID()
-	job := &Job{FirstOrder: id, Work: orderspec.Work{Argv: []wire.Exact{wire.MeetingVerb}, Repair: true, Life: meetingOrderLife}}
-	plan := &Plan{by: c, request: Request{Batch: id, About: &wire.BatchAbout{Kind: wire.KindMeeting}}}
-	addressees, err := plan.ableToMeet(ctx, job, machines)
+	job := &Job{FirstOrder: id, Work: orderspec.Work{Argv: []wire.Exact{wire.RelayVerb}, Repair: true, Life: relayOrderLife}}
+	plan := &Plan{by: c, request: Request{Batch: id, About: &wire.BatchAbout{Kind: wire.KindRelay}}}
+	addressees, err := plan.ableToRelay(ctx, job, machines)
 	if err != nil {
 		return nil, err
 	}
 	ready := withoutError(addressees)
-	meetings, err := c.signMeetings(ctx, builtIn, ready)
+	relays, err := c.signRelays(ctx, builtIn, ready)
 	if err != nil {
 		return nil, err
 	}
@@ -49,7 +49,7 @@ func (c *Client) Invite(ctx context.Context, builtIn depot.Location, machines []
 	results := make([]Invitation, len(addressees))
 	for i, a := range addressees {
 		if a.Err == nil || a.lost {
-			results[i].Meeting = meetings[a]
+			results[i].Relay = relays[a]
 		}
 		results[i].Err = a.Err
 		if a.lost { // replace the usual hint, because --id does not apply here
@@ -59,11 +59,11 @@ func (c *Client) Invite(ctx context.Context, builtIn depot.Location, machines []
 	return results, nil
 }
 
-// ableToMeet returns an addressee for each machine, with either its encryption key or the reason why it cannot open a
+// ableToRelay returns an addressee for each machine, with either its encryption key or the reason why it cannot open a
 // relayed connection.
-func (p *Plan) ableToMeet(ctx context.Context, job *Job, machines []lookup.Machine) ([]*Addressee, error) {
+func (p *Plan) ableToRelay(ctx context.Context, job *Job, machines []lookup.Machine) ([]*Addressee, error) {
 	older, err := p.by.Client.OlderAgents(ctx, lookup.IDs(machines))
-	if older.Plane[wire.FeatureMeetings] || (err != nil && fault.Of(err).Code == planeclient.CodeNoBatches) {
+	if older.Plane[wire.FeatureRelays] || (err != nil && fault.Of(err).Code == planeclient.CodeNoBatches) {
 		return nil, tooold.Plane("for relayed connections")
 	}
 	if err != nil {
@@ -73,18 +73,18 @@ func (p *Plan) ableToMeet(ctx context.Context, job *Job, machines []lookup.Machi
 	addressees := make([]*Addressee, len(machines))
 	for i, m := range machines {
 		addressees[i] = &Addressee{Machine: m, job: job}
-		if older.Agents[m.ID][wire.FeatureMeetings] {
+		if older.Agents[m.ID][wire.FeatureRelays] {
 			tooOld := tooold.Agent(m.Label(), "for relayed connections, or has never checked in").
 				WithSteps(remedy.Fix("", "update", m.Label(), "--or-order"))
 			addressees[i].Err = p.by.unlessUnknown(m, tooOld)
 		}
 	}
-	return addressees, p.by.findAddresses(ctx, withoutError(addressees))
+	return addressees, p.by.findAudienceKeys(ctx, withoutError(addressees))
 }
 
-// signMeetings creates and signs each addressee's order for a relayed connection. Each connection gets its own slot in
+// signRelays creates and signs each addressee's order for a relayed connection. Each connection gets its own slot in
 // the depot and its own keys.
-func (c *Client) signMeetings(ctx context.Context, builtIn depot.Location, addressees []*Addressee) (map[*Addressee]*localstate.Meeting, error) {
+func (c *Client) signRelays(ctx context.Context, builtIn depot.Location, addressees []*Addressee) (map[*Addressee]*localstate.Relay, error) {
 	if len(addressees) == 0 {
 		return nil, nil
 	}
@@ -92,38 +92,38 @@ func (c *Client) signMeetings(ctx context.Context, builtIn depot.Location, addre
 	if err != nil {
 		return nil, err
 	}
-	until := time.Now().Add(wire.MeetingLife).UTC().Truncate(time.Second)
-	room, err := ReserveMeetings(ctx, c.Progress, c.DepotClient(builtIn), c.Key, until)
+	until := time.Now().Add(wire.RelayLife).UTC().Truncate(time.Second)
+	room, err := ReserveRelays(ctx, c.Progress, c.DepotClient(builtIn), c.Key, until)
 	if err != nil {
 		return nil, err
 	}
 	now := time.Now().UTC().Truncate(time.Millisecond)
-	meetings := map[*Addressee]*localstate.Meeting{}
+	relays := map[*Addressee]*localstate.Relay{}
 	for _, a := range addressees {
 		a.order = orderFor(a, 0, now)
-		if meetings[a], err = a.addMeeting(room, c.Plane.Login().Person(), until); err != nil {
+		if relays[a], err = a.addRelay(room, c.Plane.Login().Person(), until); err != nil {
 			return nil, err
 		}
 	}
-	return meetings, c.signTogether(addressees, "the relayed connection to", touch)
+	return relays, c.signTogether(addressees, "the relayed connection to", touch)
 }
 
-// ReserveMeetings asks a built-in depot for permission to relay connections until the given time.
-func ReserveMeetings(ctx context.Context, progress Printer, client *depot.Client, key Key, until time.Time) (depot.MeetingRoom, error) {
+// ReserveRelays asks a built-in depot for permission to relay connections until the given time.
+func ReserveRelays(ctx context.Context, progress Printer, client *depot.Client, key Key, until time.Time) (depot.RelayRoom, error) {
 	need, err := signedBy(progress, key, depot.Need{Until: until})
 	if err != nil {
-		return depot.MeetingRoom{}, err
+		return depot.RelayRoom{}, err
 	}
-	room, err := depot.BuiltIn{Client: client}.ReserveMeetings(ctx, need)
-	if errors.Is(err, depot.ErrNoMeetings) {
+	room, err := depot.BuiltIn{Client: client}.ReserveRelays(ctx, need)
+	if errors.Is(err, depot.ErrNoRelays) {
 		err = fault.New(fault.Refused, "depot_too_old", "%w", err).WithSteps(remedy.Fix("ask the depot's operator to install the new depotd and run systemctl restart depotd"))
 	}
 	return room, localstate.DepotFault(err)
 }
 
-// addMeeting generates the keys for one relayed connection. It puts the machine's half into the addressee's order, and
+// addRelay generates the keys for one relayed connection. It puts the machine's half into the addressee's order, and
 // returns the user's half.
-func (a *Addressee) addMeeting(room depot.MeetingRoom, person string, until time.Time) (*localstate.Meeting, error) {
+func (a *Addressee) addRelay(room depot.RelayRoom, person string, until time.Time) (*localstate.Relay, error) {
 	public, private, err := ed25519.GenerateKey(nil)
 	if err != nil {
 		return nil, err
@@ -137,9 +137,9 @@ func (a *Addressee) addMeeting(room depot.MeetingRoom, person string, until time
 		return nil, err
 	}
 	personPlace, machinePlace := room.NewPlace()
-	a.order.Meeting = &wire.OrderMeeting{Place: machinePlace, Key: strings.TrimSpace(string(ssh.MarshalAuthorizedKey(key))),
+	a.order.Relay = &wire.OrderRelay{Place: machinePlace, Key: strings.TrimSpace(string(ssh.MarshalAuthorizedKey(key))),
 		Authority: certifier.Seed(), Person: person, Until: wire.HashedTime{Time: until}}
 	a.signed.text, err = a.order.Text()
-	pass := wire.MeetingPass{Name: a.Label(), Place: personPlace, Seed: private.Seed(), Authority: authority}
-	return &localstate.Meeting{Machine: a.ID, Order: a.order.ID, Until: until, Pass: pass}, err
+	pass := wire.RelayPass{Name: a.Label(), Place: personPlace, Seed: private.Seed(), Authority: authority}
+	return &localstate.Relay{Machine: a.ID, Order: a.order.ID, Until: until, Pass: pass}, err
 }

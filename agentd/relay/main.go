@@ -1,4 +1,4 @@
-package meeting
+package relay
 
 import (
 	"context"
@@ -32,7 +32,7 @@ import (
 // maxPlan limits the standard input, in bytes.
 const maxPlan = 1 << 20
 
-// Main holds the meeting that a wire.MeetingPlan on stdin describes, and returns the exit code. `session` is the ID of the
+// Main holds the relay that a wire.RelayPlan on stdin describes, and returns the exit code. `session` is the ID of the
 // session in which it runs.
 func Main(stdin io.Reader, stderr io.Writer, session string) int {
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM, syscall.SIGINT, syscall.SIGHUP)
@@ -48,8 +48,8 @@ func Main(stdin io.Reader, stderr io.Writer, session string) int {
 	return end.exit
 }
 
-func prepare(stdin io.Reader, session string) (*meeting, error) {
-	var plan wire.MeetingPlan
+func prepare(stdin io.Reader, session string) (*relay, error) {
+	var plan wire.RelayPlan
 	if json.NewDecoder(io.LimitReader(stdin, maxPlan)).Decode(&plan) != nil || !wire.IsSessionID(session) {
 		return nil, errors.New("only agentd can open a relayed connection")
 	}
@@ -62,11 +62,11 @@ func prepare(stdin io.Reader, session string) (*meeting, error) {
 		return nil, err
 	}
 	h := &host{plan: plan}
-	return &meeting{session: session, life: plan.Life, config: serverConfig(hostKey, guest), host: h}, nil
+	return &relay{session: session, life: plan.Life, config: serverConfig(hostKey, guest), host: h}, nil
 }
 
-// certifiedHostKey returns the machine's signing key, with a certificate of the meeting's authority.
-func certifiedHostKey(plan wire.MeetingPlan) (ssh.Signer, error) {
+// certifiedHostKey returns the machine's signing key, with a certificate of the relay's authority.
+func certifiedHostKey(plan wire.RelayPlan) (ssh.Signer, error) {
 	key, err := machinekey.Derive(secret.Of(plan.KeySeed), plan.Audience)
 	if err != nil || len(plan.Authority) != ed25519.SeedSize {
 		return nil, errors.New("the machine has no signing key")
@@ -75,7 +75,7 @@ func certifiedHostKey(plan wire.MeetingPlan) (ssh.Signer, error) {
 	if err != nil {
 		return nil, err
 	}
-	cert := &ssh.Certificate{Key: key.HostKey().PublicKey(), CertType: ssh.HostCert, ValidPrincipals: []string{wire.MeetingVerb}, ValidBefore: ssh.CertTimeInfinity}
+	cert := &ssh.Certificate{Key: key.HostKey().PublicKey(), CertType: ssh.HostCert, ValidPrincipals: []string{wire.RelayVerb}, ValidBefore: ssh.CertTimeInfinity}
 	if err := cert.SignCert(rand.Reader, authority); err != nil {
 		return nil, err
 	}
@@ -84,7 +84,7 @@ func certifiedHostKey(plan wire.MeetingPlan) (ssh.Signer, error) {
 
 // host is the real machine. It implements machine.
 type host struct {
-	plan  wire.MeetingPlan
+	plan  wire.RelayPlan
 	proxy proxy.Setting // the last setting that could be read
 }
 
@@ -99,17 +99,17 @@ func (h *host) dial(ctx context.Context, name string) (net.Conn, error) {
 	return socket.DialPrivate(ctx, filepath.Join(h.plan.Runtime, name))
 }
 
-// objection lets the meeting go on if the signers cannot be read, because it may be the only way to repair them.
+// objection lets the relay go on if the signers cannot be read, because it may be the only way to repair them.
 func (h *host) objection() *ending {
 	keys, err := signers.List(h.plan.Data)
 	if signer, found := signerfile.Find(keys, h.plan.Signer); err == nil && (!found || signer.Kind() != wire.SignerFull) {
-		return &ending{wire.ExitMeetingUntrusted, "the key that requested it was removed or restricted"}
+		return &ending{wire.ExitRelayUntrusted, "the key that requested it was removed or restricted"}
 	}
 	if stopfile.Stop(agentpath.Dirs{Data: h.plan.Data, Runtime: h.plan.Runtime}).Present() {
-		return &ending{wire.ExitMeetingStopped, "a user stopped the agent"}
+		return &ending{wire.ExitRelayStopped, "a user stopped the agent"}
 	}
-	if _, err := os.Lstat(filepath.Join(h.plan.Data, agentpath.NoMeetingsFile)); err == nil {
-		return &ending{wire.ExitMeetingStopped, "a user turned off relayed connections"}
+	if _, err := os.Lstat(filepath.Join(h.plan.Data, agentpath.NoRelaysFile)); err == nil {
+		return &ending{wire.ExitRelayStopped, "a user turned off relayed connections"}
 	}
 	return nil
 }

@@ -1,4 +1,4 @@
-package meeting
+package relay
 
 import (
 	"bytes"

@@ -14,13 +14,13 @@ import (
 	"fleet.example/fleet/core/secret"
 )
 
-// A meeting place joins the streams of two parties. Each party asks for an HTTP upgrade, and then sends nothing. The
+// A relay place joins the streams of two parties. Each party asks for an HTTP upgrade, and then sends nothing. The
 // depot sends StillWaiting at intervals, and Joined when the other party is there. All further bytes are the other party's.
 const (
-	// PathMeetings makes room for meetings (POST SignedRequest, as PathRooms, but also in a full depot). Followed by
-	// /PLACE/PARTY, it waits at a place (GET, with a bearer token and an upgrade to UpgradeMeeting).
-	PathMeetings   = "/v1/meetings"
-	UpgradeMeeting = "fleet-meeting/1"
+	// PathRelays makes room for relays (POST SignedRequest, as PathRooms, but also in a full depot). Followed by
+	// /PLACE/PARTY, it waits at a place (GET, with a bearer token and an upgrade to UpgradeRelay).
+	PathRelays   = "/v1/meetings"
+	UpgradeRelay = "fleet-meeting/1"
 
 	StillWaiting byte = 0
 	Joined       byte = 1
@@ -28,7 +28,7 @@ const (
 	WaitingEvery = 10 * time.Second
 )
 
-// Party is one side of a meeting.
+// Party is one side of a relay.
 type Party string
 
 // Values of Party.
@@ -37,33 +37,33 @@ const (
 	Machine Party = "machine"
 )
 
-// MeetingSlot returns the name for which a room signs the token of a party. No object has such a slot.
-func MeetingSlot(place string, p Party) string { return "meeting " + place + " " + string(p) }
+// RelaySlot returns the name for which a room signs the token of a party. No object has such a slot.
+func RelaySlot(place string, p Party) string { return "meeting " + place + " " + string(p) }
 
-// ErrNoMeetings means that the depot is older than meetings.
-var ErrNoMeetings = errors.New("the depot is too old to support relayed connections")
+// ErrNoRelays means that the depot is older than relays.
+var ErrNoRelays = errors.New("the depot is too old to support relayed connections")
 
-// MeetingRoom is the right to open meeting places.
-type MeetingRoom struct {
+// RelayRoom is the right to open relay places.
+type RelayRoom struct {
 	client *Client
 	room   Room
 }
 
-// ReserveMeetings makes room for any number of meetings that end by need.Until.
-func (b BuiltIn) ReserveMeetings(ctx context.Context, need Need) (MeetingRoom, error) {
+// ReserveRelays makes room for any number of relays that end by need.Until.
+func (b BuiltIn) ReserveRelays(ctx context.Context, need Need) (RelayRoom, error) {
 	need.LimitBytes = 1 // the room's tokens are not for objects
-	room, err := b.makeRoom(ctx, PathMeetings, need)
+	room, err := b.makeRoom(ctx, PathRelays, need)
 	if missing(err) {
-		err = ErrNoMeetings
+		err = ErrNoRelays
 	}
-	return MeetingRoom{b.Client, room}, err
+	return RelayRoom{b.Client, room}, err
 }
 
 // NewPlace returns the rights of the two parties to a new place. It needs no request.
-func (r MeetingRoom) NewPlace() (person, machine wire.MeetingPlace) {
+func (r RelayRoom) NewPlace() (person, machine wire.RelayPlace) {
 	name := rand.Text()
-	of := func(p Party) wire.MeetingPlace {
-		return wire.MeetingPlace{URL: r.client.url, Pin: r.client.pin, Name: name, Token: r.room.token(MeetingSlot(name, p)).Reveal()}
+	of := func(p Party) wire.RelayPlace {
+		return wire.RelayPlace{URL: r.client.url, Pin: r.client.pin, Name: name, Token: r.room.token(RelaySlot(name, p)).Reveal()}
 	}
 	return of(Person), of(Machine)
 }
@@ -82,7 +82,7 @@ type upgraded struct {
 func (u upgraded) Read(p []byte) (int, error) { return u.body.Read(p) }
 
 // Arrive connects a party to its place.
-func Arrive(ctx context.Context, place wire.MeetingPlace, as Party, route Route) (*Waiting, error) {
+func Arrive(ctx context.Context, place wire.RelayPlace, as Party, route Route) (*Waiting, error) {
 	c := NewClient(place.URL, place.Pin, route)
 	defer c.Close()
 	return c.arrive(ctx, place.Name, as, secret.Of(place.Token))
@@ -93,8 +93,8 @@ func (c *Client) arrive(ctx context.Context, place string, as Party, token secre
 	defer cancel()
 	var conn net.Conn
 	traced := httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{GotConn: func(info httptrace.GotConnInfo) { conn = info.Conn }})
-	header := http.Header{"Authorization": {"Bearer " + token.Reveal()}, "Connection": {"Upgrade"}, "Upgrade": {UpgradeMeeting}}
-	prepared, err := c.prepare(traced, request{method: http.MethodGet, path: PathMeetings + "/" + place + "/" + string(as), header: header})
+	header := http.Header{"Authorization": {"Bearer " + token.Reveal()}, "Connection": {"Upgrade"}, "Upgrade": {UpgradeRelay}}
+	prepared, err := c.prepare(traced, request{method: http.MethodGet, path: PathRelays + "/" + place + "/" + string(as), header: header})
 	if err != nil {
 		return nil, err
 	}
@@ -110,7 +110,7 @@ func (c *Client) arrive(ctx context.Context, place string, as Party, token secre
 	return &Waiting{upgraded{conn, response.Body}}, nil
 }
 
-// ErrNobodyCame means that the depot or the network has ended the wait at a meeting place.
+// ErrNobodyCame means that the depot or the network has ended the wait at a relay place.
 var ErrNobodyCame = errors.New("the other end did not connect to the depot")
 
 // Join waits for the other party, and returns the stream to it. The context limits only the wait. Nothing on the stream

@@ -21,8 +21,8 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// meetings compares a meeting with OpenSSH through a reverse tunnel. Both legs of each pass through a proxy that can delay them.
-func meetings(ctx context.Context, b *bench) (err error) {
+// relays compares a relay with OpenSSH through a reverse tunnel. Both legs of each pass through a proxy that can delay them.
+func relays(ctx context.Context, b *bench) (err error) {
 	var hosts [2]*lab.Host
 	for i, name := range []string{"box", "jump"} {
 		if hosts[i], err = b.lab.Host(ctx, lab.HostSpec{Name: name, Accounts: []lab.Account{{Name: "dana", HomeBytes: 4 << 30}}}); err != nil {
@@ -59,14 +59,14 @@ func meetings(ctx context.Context, b *bench) (err error) {
 	}
 	defer b.do("fleet", "mux", "stop")
 	defer b.do("ssh", "-F", file, "-O", "exit", "peer")
-	if err := b.do("sh", "-ec", fmt.Sprintf(meetingSetUp, file, at, pin, b.dir)); err != nil {
+	if err := b.do("sh", "-ec", fmt.Sprintf(relaySetUp, file, at, pin, b.dir)); err != nil {
 		return err
 	}
 	for _, delay := range []time.Duration{0, 25 * time.Millisecond} {
 		for _, leg := range legs {
 			leg.SetProfile(wan.Profile{Delay: delay})
 		}
-		if err := b.compareMeeting(ctx, file, 4*delay); err != nil {
+		if err := b.compareRelay(ctx, file, 4*delay); err != nil {
 			return err
 		}
 	}
@@ -89,7 +89,7 @@ Host *
   StrictHostKeyChecking accept-new
 `
 
-const meetingSetUp = `fleet install box -F %[1]s --name box --trust known_hosts
+const relaySetUp = `fleet install box -F %[1]s --name box --trust known_hosts
 fleet wait box --for ready
 fleet depot use https://%[2]s:8445 --pin %[3]s
 fleet mux start
@@ -112,10 +112,10 @@ func (b *bench) depot() (depotd *exec.Cmd, pin string, err error) {
 	return nil, "", errors.Join(errors.New("depotd has not started"), err)
 }
 
-// compareMeeting measures at one round-trip time between the person and the machine.
-func (b *bench) compareMeeting(ctx context.Context, file string, rtt time.Duration) error {
+// compareRelay measures at one round-trip time between the person and the machine.
+func (b *bench) compareRelay(ctx context.Context, file string, rtt time.Duration) error {
 	at := fmt.Sprintf(" (round trip %v)", rtt)
-	// Without its record, fleet asks for a new meeting. The order makes the machine ask the plane often.
+	// Without its record, fleet asks for a new relay. The order makes the machine ask the plane often.
 	forget := func() error {
 		return b.do("sh", "-ec", `fleet run box -- true; find "$HOME" -path '*/meetings/m_*' -delete`)
 	}
@@ -144,16 +144,18 @@ func (b *bench) sinceClaim(forget func() error, command []string, at string) err
 		return err
 	}
 	end := time.Now()
-	var shown struct{ Meetings []wire.OrderRecord }
+	var shown struct {
+		Relays []wire.OrderRecord `json:"meetings"`
+	}
 	out, err := b.cmd("fleet", "show", "box", "--json").Output()
-	if err != nil || json.Unmarshal(out, &shown) != nil || len(shown.Meetings) == 0 {
+	if err != nil || json.Unmarshal(out, &shown) != nil || len(shown.Relays) == 0 {
 		return fmt.Errorf("fleet show lists no meeting: %v", err)
 	}
-	spread("from the machine's claim to the end of the command"+at, []time.Duration{end.Sub(shown.Meetings[0].ClaimedAt.Time)})
+	spread("from the machine's claim to the end of the command"+at, []time.Duration{end.Sub(shown.Relays[0].ClaimedAt.Time)})
 	return nil
 }
 
-// openPlaces prints the depot's memory for each of 200 meetings. Each has a joined stream that has carried data, and a waiting one.
+// openPlaces prints the depot's memory for each of 200 relays. Each has a joined stream that has carried data, and a waiting one.
 func (b *bench) openPlaces(ctx context.Context, pid int, pin string) error {
 	const count = 200
 	text, err := os.ReadFile(b.lab.KeyPath())
@@ -167,7 +169,7 @@ func (b *bench) openPlaces(ctx context.Context, pid int, pin string) error {
 	client := depot.NewClient("https://"+b.lab.PlaneAddr()+":8444", pin, depot.Route{})
 	defer client.Close()
 	sign := func(message []byte) ([]byte, error) { return artifact.Sign(message, key, wire.NamespaceRoom) }
-	room, err := depot.BuiltIn{Client: client}.ReserveMeetings(ctx, depot.Need{Until: time.Now().Add(time.Hour), Sign: sign})
+	room, err := depot.BuiltIn{Client: client}.ReserveRelays(ctx, depot.Need{Until: time.Now().Add(time.Hour), Sign: sign})
 	if err != nil {
 		return err
 	}

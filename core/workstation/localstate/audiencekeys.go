@@ -24,43 +24,43 @@ type Machines struct{ plane *Plane }
 // Machines returns the machine keys that are stored for this plane.
 func (p *Plane) Machines() Machines { return Machines{p} }
 
-// Address is the stored form of what fleet needs to send a machine orders: its encryption key, and the audience that
+// AudienceKey is the stored form of what fleet needs to send a machine orders: its encryption key, and the audience that
 // names the machine in a signed order. It never comes from the plane, which could otherwise substitute its own key
 // (R37).
 //
 // Each machine has its own file, because fleet reads the record on every connection and there may be thousands.
-type Address struct {
+type AudienceKey struct {
 	Name string `json:"name,omitempty"` // the machine's name; not set if the key was learned over SSH
-	// Value is an order.Address in string form. It is empty if the agent is too old to support orders.
+	// Value is an order.AudienceKey in string form. It is empty if the agent is too old to support orders.
 	Value   string `json:"value"`
 	Version string `json:"version,omitempty"` // the version of the agent that reported the key; empty if a user entered it
 }
 
-const addressDir = "addresses"
+const audienceKeyDir = "addresses"
 
-// Address returns a machine's encryption key from this workstation's own record, or else from the team's entry. The
+// AudienceKey returns a machine's encryption key from this workstation's own record, or else from the team's entry. The
 // Value field is empty if neither has it.
-func (s Machines) Address(machine string) (a Address, err error) {
+func (s Machines) AudienceKey(machine string) (a AudienceKey, err error) {
 	if !wire.IsMachineID(machine) {
 		return a, nil
 	}
-	if err := durable.ReadJSON(s.plane.file(addressDir, machine), &a); err != nil || (a.Value != "" && a.Name != "") {
+	if err := durable.ReadJSON(s.plane.file(audienceKeyDir, machine), &a); err != nil || (a.Value != "" && a.Name != "") {
 		return a, err
 	}
 	shared, err := s.plane.Entries().sharedMachines()
 	a.Name = cmp.Or(a.Name, shared[machine].Name)
-	a.Value = cmp.Or(a.Value, shared[machine].Address)
+	a.Value = cmp.Or(a.Value, shared[machine].AudienceKey)
 	return a, err
 }
 
-// FindAddressed looks up a machine by its exact name or ID, among those that have a local Address record or a team
+// FindWithAudienceKey looks up a machine by its exact name or ID, among those that have a local AudienceKey record or a team
 // entry. It sets only the Machine and Name fields of the result.
-func (s Machines) FindAddressed(word string) (l Link, found bool, err error) {
+func (s Machines) FindWithAudienceKey(word string) (l Link, found bool, err error) {
 	x := &s.plane.addressed
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	if x.byWord == nil {
-		all, err := s.readAddressed()
+		all, err := s.readWithAudienceKey()
 		if err != nil {
 			return l, false, err
 		}
@@ -73,15 +73,15 @@ func (s Machines) FindAddressed(word string) (l Link, found bool, err error) {
 	return FindLink(x.byWord[word], word, true)
 }
 
-// addressIndex caches the machines' names, so that a command that looks up many of them reads the Address files only
+// audienceKeyIndex caches the machines' names, so that a command that looks up many of them reads the AudienceKey files only
 // once.
-type addressIndex struct {
+type audienceKeyIndex struct {
 	mu     sync.Mutex
 	byWord map[string][]Link // by ID and by name; nil until the records are read, and after a write
 }
 
-func (s Machines) readAddressed() ([]Link, error) {
-	files, err := os.ReadDir(s.plane.file(addressDir))
+func (s Machines) readWithAudienceKey() ([]Link, error) {
+	files, err := os.ReadDir(s.plane.file(audienceKeyDir))
 	if err != nil && !os.IsNotExist(err) {
 		return nil, err
 	}
@@ -96,7 +96,7 @@ func (s Machines) readAddressed() ([]Link, error) {
 	slices.Sort(ids)
 	var all []Link
 	for _, id := range slices.Compact(ids) {
-		a, err := s.Address(id)
+		a, err := s.AudienceKey(id)
 		if err != nil {
 			return nil, err
 		}
@@ -105,26 +105,26 @@ func (s Machines) readAddressed() ([]Link, error) {
 	return all, nil
 }
 
-// KeepAddress stores a machine's encryption key, and queues the change for the team. It does nothing if the record is
+// KeepAudienceKey stores a machine's encryption key, and queues the change for the team. It does nothing if the record is
 // unchanged.
-func (s Machines) KeepAddress(machine string, a Address) error {
+func (s Machines) KeepAudienceKey(machine string, a AudienceKey) error {
 	if !wire.IsMachineID(machine) {
 		return fmt.Errorf("%q is not a machine ID", machine)
 	}
-	old, err := s.Address(machine)
+	old, err := s.AudienceKey(machine)
 	if err == nil && old == a {
 		return nil
 	}
 	if a.Value != old.Value || a.Name != old.Name {
-		if err := s.plane.Changes().Note(TeamChange{Kind: ChangeAddress, Subject: machine}); err != nil {
+		if err := s.plane.Changes().Note(TeamChange{Kind: ChangeAudienceKey, Subject: machine}); err != nil {
 			return err
 		}
 	}
-	return s.writeAddress(machine, a)
+	return s.writeAudienceKey(machine, a)
 }
 
-func (s Machines) writeAddress(machine string, a Address) error {
-	dir, err := s.plane.subdir(addressDir)
+func (s Machines) writeAudienceKey(machine string, a AudienceKey) error {
+	dir, err := s.plane.subdir(audienceKeyDir)
 	if err != nil {
 		return err
 	}
@@ -135,17 +135,17 @@ func (s Machines) writeAddress(machine string, a Address) error {
 	return err
 }
 
-// LearnAddress stores the encryption key, signing key and agent version that a machine reported over a verified SSH
+// LearnAudienceKey stores the encryption key, signing key and agent version that a machine reported over a verified SSH
 // connection.
 //
 // An agent reports no encryption key if it is too old for orders, but even if it has only just started. So an empty key
 // replaces the stored one only when the agent's version has changed.
-func (s Machines) LearnAddress(machine string, id wire.Identity) (Address, error) {
-	known, err := s.Address(machine)
+func (s Machines) LearnAudienceKey(machine string, id wire.Identity) (AudienceKey, error) {
+	known, err := s.AudienceKey(machine)
 	if err != nil {
 		return known, err
 	}
-	value := order.AddressOf(id)
+	value := order.AudienceKeyOf(id)
 	if value != "" || known.Version != id.Version {
 		known.Value, known.Version = value, id.Version
 	}
@@ -154,23 +154,23 @@ func (s Machines) LearnAddress(machine string, id wire.Identity) (Address, error
 			return known, err
 		}
 	}
-	return known, s.KeepAddress(machine, known)
+	return known, s.KeepAudienceKey(machine, known)
 }
 
-// copyAddresses copies the machines' keys and unused admissions from the state of another URL of the plane, without
+// copyAudienceKeys copies the machines' keys and unused admissions from the state of another URL of the plane, without
 // overwriting existing keys. It continues after a failure and returns the first error.
-func (s Machines) copyAddresses(from *Plane) error {
-	all, err := os.ReadDir(from.file(addressDir))
+func (s Machines) copyAudienceKeys(from *Plane) error {
+	all, err := os.ReadDir(from.file(audienceKeyDir))
 	if os.IsNotExist(err) {
 		return nil
 	}
 	for _, e := range all {
-		if !wire.IsMachineID(e.Name()) || Exists(s.plane.file(addressDir, e.Name())) {
+		if !wire.IsMachineID(e.Name()) || Exists(s.plane.file(audienceKeyDir, e.Name())) {
 			continue
 		}
-		a, rerr := from.Machines().Address(e.Name())
+		a, rerr := from.Machines().AudienceKey(e.Name())
 		if rerr == nil {
-			rerr = s.writeAddress(e.Name(), a)
+			rerr = s.writeAudienceKey(e.Name(), a)
 		}
 		if err == nil {
 			err = rerr
@@ -186,7 +186,7 @@ func (s Machines) Forget(ctx context.Context, machines ...string) error {
 	if err := s.plane.Changes().noteMachines(ChangeDeleted, machines); err != nil {
 		return err
 	}
-	for _, dir := range []string{admissionDir, addressDir} {
+	for _, dir := range []string{admissionDir, audienceKeyDir} {
 		for _, id := range machines {
 			if !wire.IsMachineID(id) {
 				continue

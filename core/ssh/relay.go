@@ -16,15 +16,15 @@ import (
 )
 
 const (
-	// meetingKeyWithin limits the key exchange. The depot may join a stream that the machine has lost, and a new attempt is
+	// relayKeyWithin limits the key exchange. The depot may join a stream that the machine has lost, and a new attempt is
 	// then quicker than waiting.
-	meetingKeyWithin = 10 * time.Second
-	// meetingKeepalive is shorter than that of a link, because the depot may not pass on the loss of the machine's side.
-	meetingKeepalive = 15 * time.Second
+	relayKeyWithin = 10 * time.Second
+	// relayKeepalive is shorter than that of a link, because the depot may not pass on the loss of the machine's side.
+	relayKeepalive = 15 * time.Second
 )
 
-// DialMeeting logs in over the stream that join() returns. The connection has only channels to the agent.
-func DialMeeting(ctx context.Context, m *wire.MeetingPass, join func(context.Context, *wire.MeetingPass) (net.Conn, error)) (*Conn, error) {
+// DialRelay logs in over the stream that join() returns. The connection has only channels to the agent.
+func DialRelay(ctx context.Context, m *wire.RelayPass, join func(context.Context, *wire.RelayPass) (net.Conn, error)) (*Conn, error) {
 	authority, err := ssh.NewPublicKey(ed25519.PublicKey(m.Authority))
 	if err != nil || len(m.Seed) != ed25519.SeedSize {
 		return nil, errors.New("the keys for the relayed connection are corrupt")
@@ -33,12 +33,12 @@ func DialMeeting(ctx context.Context, m *wire.MeetingPass, join func(context.Con
 	if err != nil {
 		return nil, err
 	}
-	return logInAtMeeting(ctx, stream, m, authority)
+	return logInAtRelay(ctx, stream, m, authority)
 }
 
-func logInAtMeeting(ctx context.Context, stream net.Conn, m *wire.MeetingPass, authority ssh.PublicKey) (*Conn, error) {
-	c := &Conn{Pinned: true, meeting: m.Name, stream: stream, arrivals: &arrivals{Conn: stream}, notef: func(string, ...any) {},
-		Config: &sshconfig.Config{HostName: m.Name, ServerAliveInterval: meetingKeepalive}, closed: make(chan struct{})}
+func logInAtRelay(ctx context.Context, stream net.Conn, m *wire.RelayPass, authority ssh.PublicKey) (*Conn, error) {
+	c := &Conn{Pinned: true, relay: m.Name, stream: stream, arrivals: &arrivals{Conn: stream}, notef: func(string, ...any) {},
+		Config: &sshconfig.Config{HostName: m.Name, ServerAliveInterval: relayKeepalive}, closed: make(chan struct{})}
 	signer, err := ssh.NewSignerFromKey(ed25519.NewKeyFromSeed(m.Seed))
 	if err != nil {
 		return nil, err
@@ -46,7 +46,7 @@ func logInAtMeeting(ctx context.Context, stream net.Conn, m *wire.MeetingPass, a
 	errOtherKey := fault.New(fault.HostKey, "host_key_changed", "the other end of the relayed connection does not have the signing key of %s", m.Name).
 		WithHint("fleet did not send anything; the depot may be compromised\nif the machine has a new key, record it again; see fleet help host audience")
 	conf := &ssh.ClientConfig{
-		User:              wire.MeetingVerb,
+		User:              wire.RelayVerb,
 		Auth:              []ssh.AuthMethod{ssh.PublicKeys(signer)},
 		ClientVersion:     "SSH-2.0-fleet",
 		HostKeyAlgorithms: []string{ssh.CertAlgoED25519v01},
@@ -64,7 +64,7 @@ func logInAtMeeting(ctx context.Context, stream net.Conn, m *wire.MeetingPass, a
 	limited, cancel := context.WithTimeout(ctx, handshakeTimeout)
 	defer cancel()
 	stop := context.AfterFunc(limited, func() { stream.Close() })
-	stream.SetDeadline(time.Now().Add(meetingKeyWithin))
+	stream.SetDeadline(time.Now().Add(relayKeyWithin))
 	timed := &rttConn{Conn: buffered(c.arrivals)}
 	conn, channels, requests, err := ssh.NewClientConn(timed, m.Name, conf) // it closes the stream after an error
 	stop()
@@ -81,26 +81,26 @@ func logInAtMeeting(ctx context.Context, stream net.Conn, m *wire.MeetingPass, a
 	return c, nil
 }
 
-// provesMachine reports whether a host key has a certificate of the meeting's authority, and is the recorded key, if there is one.
+// provesMachine reports whether a host key has a certificate of the relay's authority, and is the recorded key, if there is one.
 func provesMachine(key, authority ssh.PublicKey, recorded string) bool {
 	cert, isCert := key.(*ssh.Certificate)
 	if !isCert || cert.CertType != ssh.HostCert || !bytes.Equal(cert.SignatureKey.Marshal(), authority.Marshal()) {
 		return false
 	}
-	if new(ssh.CertChecker).CheckCert(wire.MeetingVerb, cert) != nil {
+	if new(ssh.CertChecker).CheckCert(wire.RelayVerb, cert) != nil {
 		return false
 	}
 	return recorded == "" || recorded == string(bytes.TrimSpace(ssh.MarshalAuthorizedKey(cert.Key)))
 }
 
-// IsMeeting reports whether DialMeeting has opened the connection.
-func (c *Conn) IsMeeting() bool { return c.meeting != "" }
+// IsRelay reports whether DialRelay has opened the connection.
+func (c *Conn) IsRelay() bool { return c.relay != "" }
 
-// dialAtMeeting opens a stream to one of the agent's sockets, which the machine knows by their names.
-func (a *AgentSocket) dialAtMeeting(ctx context.Context, socket string) (net.Conn, error) {
+// dialAtRelay opens a stream to one of the agent's sockets, which the machine knows by their names.
+func (a *AgentSocket) dialAtRelay(ctx context.Context, socket string) (net.Conn, error) {
 	conn, err := a.conn.DialUnix(ctx, socket)
 	if refused, isRefusal := errors.AsType[*ssh.OpenChannelError](err); isRefusal {
-		return nil, fault.New(fault.Unreachable, "agent_down", "cannot reach the agent of %s: %s", a.conn.meeting, refused.Message)
+		return nil, fault.New(fault.Unreachable, "agent_down", "cannot reach the agent of %s: %s", a.conn.relay, refused.Message)
 	}
 	return conn, err
 }

@@ -1,4 +1,4 @@
-package meeting
+package relay
 
 import (
 	"bufio"
@@ -19,7 +19,7 @@ import (
 	"fleet.example/fleet/core/system/agentpath"
 )
 
-// fakeMachine has a depot that joins the streams from a channel, and an agent that echoes the meeting's header.
+// fakeMachine has a depot that joins the streams from a channel, and an agent that echoes the relay's header.
 type fakeMachine struct {
 	streams   chan net.Conn
 	unreached error
@@ -50,7 +50,7 @@ func (f *fakeMachine) dial(context.Context, string) (net.Conn, error) {
 			if err != nil {
 				return
 			}
-			io.WriteString(far, "HTTP/1.1 204 No Content\r\nSeen: "+r.Header.Get(wire.HeaderMeeting)+"\r\n\r\n")
+			io.WriteString(far, "HTTP/1.1 204 No Content\r\nSeen: "+r.Header.Get(wire.HeaderRelay)+"\r\n\r\n")
 		}
 	}()
 	return halfCloser{near}, nil
@@ -62,10 +62,10 @@ func newKey() ssh.Signer {
 	return signer
 }
 
-// begin holds a meeting. wait() returns how it has ended, and how long it has lasted.
+// begin holds a relay. wait() returns how it has ended, and how long it has lasted.
 func begin(t *testing.T, f *fakeMachine, guest ssh.Signer) (wait func() (*ending, time.Duration)) {
 	f.streams = make(chan net.Conn)
-	m := &meeting{session: "s_meeting", life: wire.MeetingLife, config: serverConfig(newKey(), guest.PublicKey()), host: f, log: io.Discard}
+	m := &relay{session: "s_meeting", life: wire.RelayLife, config: serverConfig(newKey(), guest.PublicKey()), host: f, log: io.Discard}
 	ended := make(chan *ending, 1)
 	began := time.Now()
 	go func() { ended <- m.hold(t.Context()) }()
@@ -90,17 +90,17 @@ func (f *fakeMachine) logIn(key ssh.Signer) (*ssh.Client, error) {
 	return ssh.NewClient(conn, channels, requests), nil
 }
 
-// ask sends a request that claims another meeting. It leaves the stream open.
+// ask sends a request that claims another relay. It leaves the stream open.
 func ask(client *ssh.Client, socket, call string) (*http.Response, error) {
 	stream, err := client.Dial("unix", socket)
 	if err != nil {
 		return nil, err
 	}
-	io.WriteString(stream, call+" HTTP/1.1\r\nHost: agent\r\n"+wire.HeaderMeeting+": other\r\n\r\n")
+	io.WriteString(stream, call+" HTTP/1.1\r\nHost: agent\r\n"+wire.HeaderRelay+": other\r\n\r\n")
 	return http.ReadResponse(bufio.NewReader(stream), nil)
 }
 
-func TestOnlyUseKeepsMeetingOpen(t *testing.T) { // R50
+func TestOnlyUseKeepsRelayOpen(t *testing.T) { // R50
 	synctest.Test(t, func(t *testing.T) {
 		f, guest := &fakeMachine{}, newKey()
 		wait := begin(t, f, guest)
@@ -111,13 +111,13 @@ func TestOnlyUseKeepsMeetingOpen(t *testing.T) { // R50
 		if err == nil {
 			_, err = client.Dial("unix", agentpath.AgentSocket)
 		}
-		if end, after := wait(); err != nil || end.exit != 0 || after != wire.MeetingIdle {
+		if end, after := wait(); err != nil || end.exit != 0 || after != wire.RelayIdle {
 			t.Errorf("%v: ended after %v: %v", err, after, end)
 		}
 	})
 }
 
-func TestMeetingReachesOnlyAgentForEightHours(t *testing.T) { // R50
+func TestRelayReachesOnlyAgentForEightHours(t *testing.T) { // R50
 	synctest.Test(t, func(t *testing.T) {
 		f, guest := &fakeMachine{}, newKey()
 		wait := begin(t, f, guest)
@@ -138,7 +138,7 @@ func TestMeetingReachesOnlyAgentForEightHours(t *testing.T) { // R50
 		if answer, err := ask(client, agentpath.MintSocket, "GET "+wire.PathIdentity); err != nil || answer.Header.Get("Seen") != "s_meeting" {
 			t.Errorf("want a request that names the meeting, got %v, %v", answer, err)
 		}
-		if end, after := wait(); after != wire.MeetingLife {
+		if end, after := wait(); after != wire.RelayLife {
 			t.Errorf("ended after %v: %v", after, end)
 		}
 	})
@@ -147,7 +147,7 @@ func TestMeetingReachesOnlyAgentForEightHours(t *testing.T) { // R50
 func TestMachineGivesUpOnDepotThatItNeverReaches(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		end, after := begin(t, &fakeMachine{unreached: errors.New("no route")}, newKey())()
-		if end.exit != wire.ExitMeetingNoDepot || after > 2*firstArrivalWithin {
+		if end.exit != wire.ExitRelayNoDepot || after > 2*firstArrivalWithin {
 			t.Errorf("ended after %v: %v", after, end)
 		}
 	})

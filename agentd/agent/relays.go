@@ -17,14 +17,14 @@ import (
 	"fleet.example/fleet/core/system/agentpath"
 )
 
-// meetingGrace is how long after its life a meeting that has not ended by itself is cut off.
-const meetingGrace = time.Minute
+// relayGrace is how long after its life a relay that has not ended by itself is cut off.
+const relayGrace = time.Minute
 
-// startMeeting starts the session that holds a meeting. See package agentd/meeting, which agentd does not link.
-func (s *orderSessions) startMeeting(ctx context.Context, o *wire.Order, id string, begin func() error) error {
+// startRelay starts the session that holds a relay. See package agentd/relay, which agentd does not link.
+func (s *orderSessions) startRelay(ctx context.Context, o *wire.Order, id string, begin func() error) error {
 	signer := order.SignerOf(ctx).Fingerprint
 	dirs := s.sessions.Dirs()
-	life := min(wire.MeetingLife, o.Meeting.Until.Sub(s.planeNow()))
+	life := min(wire.RelayLife, o.Relay.Until.Sub(s.planeNow()))
 	if life <= 0 {
 		return &order.NotStarted{State: wire.OrderRefused, Code: wire.OrderExpiredCode}
 	}
@@ -32,30 +32,30 @@ func (s *orderSessions) startMeeting(ctx context.Context, o *wire.Order, id stri
 	if err != nil {
 		return err
 	}
-	plan, err := json.Marshal(wire.MeetingPlan{OrderMeeting: *o.Meeting, Life: life, Signer: signer, Data: dirs.Data, Runtime: dirs.Runtime,
+	plan, err := json.Marshal(wire.RelayPlan{OrderRelay: *o.Relay, Life: life, Signer: signer, Data: dirs.Data, Runtime: dirs.Runtime,
 		KeySeed: seed.Reveal(), Audience: o.Audience, ProxyRoots: s.route().ProxyRoots})
 	if err != nil {
 		return err
 	}
 	program := filepath.Join(filepath.Dir(s.sessions.Shim), artifact.Plugins)
-	request := wire.SessionRequest{ID: id, Argv: []string{program, wire.MeetingVerb}, Dir: "/", Stdin: true}
+	request := wire.SessionRequest{ID: id, Argv: []string{program, wire.RelayVerb}, Dir: "/", Stdin: true}
 	return notStarted(s.sessions.CreateForOrder(ctx, request, session.Order{
 		ID:      o.ID,
 		Input:   plan,
-		Timeout: life + meetingGrace,
+		Timeout: life + relayGrace,
 		Repair:  true,
-		Meeting: &session.Meeting{Session: id, Signer: signer, Person: cmp.Or(o.Meeting.Person, signer)},
+		Relay:   &session.Relay{Session: id, Signer: signer, Person: cmp.Or(o.Relay.Person, signer)},
 		Begin:   begin,
 	}))
 }
 
-// meetingsOff reports whether the machine's owner has turned meetings off.
-func (a *Agent) meetingsOff() bool {
-	_, err := os.Lstat(filepath.Join(a.Dirs.Data, agentpath.NoMeetingsFile))
+// relaysOff reports whether the machine's owner has turned relays off.
+func (a *Agent) relaysOff() bool {
+	_, err := os.Lstat(filepath.Join(a.Dirs.Data, agentpath.NoRelaysFile))
 	return err == nil
 }
 
-// endUntrustedSessions ends the sessions from the meetings of keys that were removed or narrowed (R50). It does not block.
+// endUntrustedSessions ends the sessions from the relays of keys that were removed or narrowed (R50). It does not block.
 // A list that cannot be read removes nobody.
 func (a *Agent) endUntrustedSessions() {
 	a.sessions.EndUntrusted(func(fingerprint string) bool {

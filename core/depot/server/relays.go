@@ -11,18 +11,18 @@ import (
 	"fleet.example/fleet/core/depot"
 )
 
-// placeName matches the names that depot.MeetingRoom chooses.
+// placeName matches the names that depot.RelayRoom chooses.
 var placeName = regexp.MustCompile(`^[A-Z2-7]{26}$`)
 
-const upgradeAnswer = "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: " + depot.UpgradeMeeting + "\r\n\r\n"
+const upgradeAnswer = "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: " + depot.UpgradeRelay + "\r\n\r\n"
 
 // meet lets a party wait at its place, and joins it with the other party.
 func (s *Server) meet(w http.ResponseWriter, r *http.Request) error {
 	name, party := r.PathValue("place"), depot.Party(r.PathValue("party"))
-	if !placeName.MatchString(name) || (party != depot.Person && party != depot.Machine) || r.Header.Get("Upgrade") != depot.UpgradeMeeting {
+	if !placeName.MatchString(name) || (party != depot.Person && party != depot.Machine) || r.Header.Get("Upgrade") != depot.UpgradeRelay {
 		return refusal{http.StatusBadRequest, "the request is not valid"}
 	}
-	terms, err := s.authorize(r, depot.MeetingSlot(name, party))
+	terms, err := s.authorize(r, depot.RelaySlot(name, party))
 	if err == nil {
 		err = s.checkRestored(terms.Signer)
 	}
@@ -33,8 +33,8 @@ func (s *Server) meet(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
-	if !mayMeet(keys, terms.Signer) { // the tokens can come from any room
-		return errNoMeeting
+	if !mayRelay(keys, terms.Signer) { // the tokens can come from any room
+		return errNoRelay
 	}
 	g := &guest{party: party}
 	if err := s.places.enter(placeKey{name, terms.Signer}, terms.Until, g); err != nil {
@@ -73,7 +73,7 @@ func (s *Server) watchPlaces(ctx context.Context) {
 		}
 		keys, err := s.knownKeys()
 		s.places.cut(func(signer string, until time.Time) bool {
-			return !s.now().Before(until) || (err == nil && !mayMeet(keys, signer))
+			return !s.now().Before(until) || (err == nil && !mayRelay(keys, signer))
 		})
 	}
 }
@@ -81,7 +81,7 @@ func (s *Server) watchPlaces(ctx context.Context) {
 // relayBuffer holds one TLS record, which is the most that a read returns.
 const relayBuffer = 16 << 10
 
-// relay copies one direction of a meeting until it fails or is silent for too long. It then ends both directions.
+// relay copies one direction of a relay until it fails or is silent for too long. It then ends both directions.
 func relay(to, from net.Conn) {
 	defer to.Close()
 	defer from.Close()

@@ -1,4 +1,4 @@
-package meeting
+package relay
 
 import (
 	"context"
@@ -25,13 +25,13 @@ const (
 	strangerPause = 10 * time.Second
 )
 
-// machine is what a meeting needs of the machine on which it runs.
+// machine is what a relay needs of the machine on which it runs.
 type machine interface {
-	// arrive connects to the meeting place. Only one call runs at a time.
+	// arrive connects to the relay place. Only one call runs at a time.
 	arrive(ctx context.Context) (waiting, error)
 	// dial connects to agentpath.AgentSocket or agentpath.MintSocket.
 	dial(ctx context.Context, name string) (net.Conn, error)
-	// objection returns why the meeting must end now, or nil.
+	// objection returns why the relay must end now, or nil.
 	objection() *ending
 }
 
@@ -40,7 +40,7 @@ type waiting interface {
 	Join(ctx context.Context) (net.Conn, error)
 }
 
-// ending says why a meeting ends.
+// ending says why a relay ends.
 type ending struct {
 	exit int
 	why  string
@@ -48,7 +48,7 @@ type ending struct {
 
 func (e *ending) Error() string { return e.why }
 
-type meeting struct {
+type relay struct {
 	session string
 	life    time.Duration
 	config  *ssh.ServerConfig
@@ -60,8 +60,8 @@ type meeting struct {
 	lastUsed time.Time
 }
 
-// hold returns when the meeting has ended and all its streams are closed.
-func (m *meeting) hold(ctx context.Context) *ending {
+// hold returns when the relay has ended and all its streams are closed.
+func (m *relay) hold(ctx context.Context) *ending {
 	ctx, end := context.WithCancelCause(ctx)
 	defer end(nil)
 	m.lastUsed = time.Now()
@@ -75,8 +75,8 @@ func (m *meeting) hold(ctx context.Context) *ending {
 	return &ending{0, "it received a signal"}
 }
 
-// watch returns why the meeting must end.
-func (m *meeting) watch(ctx context.Context) error {
+// watch returns why the relay must end.
+func (m *relay) watch(ctx context.Context) error {
 	began := time.Now()
 	for {
 		if objection := m.host.objection(); objection != nil {
@@ -86,7 +86,7 @@ func (m *meeting) watch(ctx context.Context) error {
 		if max(time.Since(began), time.Since(began.Round(0))) >= m.life {
 			return &ending{0, "it reached its time limit"}
 		}
-		if m.unusedFor() >= wire.MeetingIdle {
+		if m.unusedFor() >= wire.RelayIdle {
 			return &ending{0, "it was idle"}
 		}
 		if !backoff.Sleep(ctx, lookEvery) {
@@ -95,8 +95,8 @@ func (m *meeting) watch(ctx context.Context) error {
 	}
 }
 
-// use keeps the meeting open until done() is called.
-func (m *meeting) use() (done func()) {
+// use keeps the relay open until done() is called.
+func (m *relay) use() (done func()) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.uses++
@@ -108,7 +108,7 @@ func (m *meeting) use() (done func()) {
 	}
 }
 
-func (m *meeting) unusedFor() time.Duration {
+func (m *relay) unusedFor() time.Duration {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.uses > 0 {
@@ -118,7 +118,7 @@ func (m *meeting) unusedFor() time.Duration {
 }
 
 // attend keeps one stream waiting at the depot, and serves those that are joined.
-func (m *meeting) attend(ctx context.Context, end context.CancelCauseFunc) {
+func (m *relay) attend(ctx context.Context, end context.CancelCauseFunc) {
 	var serving sync.WaitGroup
 	defer serving.Wait()
 	slots := make(chan struct{}, maxConnections)
@@ -160,13 +160,13 @@ func (m *meeting) attend(ctx context.Context, end context.CancelCauseFunc) {
 	}
 }
 
-// unreached returns the ending of a meeting whose depot the machine has never reached.
+// unreached returns the ending of a relay whose depot the machine has never reached.
 func unreached(err error) *ending {
 	switch {
 	case errors.Is(err, depot.ErrPin):
-		return &ending{wire.ExitMeetingPin, err.Error()}
+		return &ending{wire.ExitRelayPin, err.Error()}
 	case errors.As(err, new(*depot.Refusal)):
-		return &ending{wire.ExitMeetingRefused, err.Error()}
+		return &ending{wire.ExitRelayRefused, err.Error()}
 	}
-	return &ending{wire.ExitMeetingNoDepot, err.Error()}
+	return &ending{wire.ExitRelayNoDepot, err.Error()}
 }

@@ -7,18 +7,18 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// maxMeetings is how many meetings can be open, in addition to all other orders.
-const maxMeetings = 16
+// maxRelays is how many relays can be open, in addition to all other orders.
+const maxRelays = 16
 
-// checkMeeting returns a NotStarted error if the order is a meeting that this signer or this machine must not hold.
-func (r *Runner) checkMeeting(o *wire.Order, by wire.Signer) error {
+// checkRelay returns a NotStarted error if the order is a relay that this signer or this machine must not hold.
+func (r *Runner) checkRelay(o *wire.Order, by wire.Signer) error {
 	switch {
-	case o.Meeting == nil:
+	case o.Relay == nil:
 		return nil
 	case by.Kind() != wire.SignerFull:
 		return refused(wire.OrderNotAllowed)
-	case r.MeetingsOff != nil && r.MeetingsOff():
-		return refused(wire.OrderMeetingsOff)
+	case r.RelaysOff != nil && r.RelaysOff():
+		return refused(wire.OrderRelaysOff)
 	}
 	return nil
 }
