@@ -5,7 +5,7 @@ package fapolicyd
 import (
 	"strings"
 
-	"fleet.example/fleet/core/system/hostshell"
+	"fleet.example/fleet/core/text/printable"
 )
 
 // PIDFile exists while fapolicyd runs. Only root can read the rules, so other accounts cannot tell what they allow.
@@ -18,7 +18,7 @@ func MayHaveCaused(failure string) bool {
 
 // Hint returns the commands that allow the programs below dir.
 func Hint(dir string) string {
-	rule := hostshell.CommandLine([]string{"echo", "allow perm=any all : dir=" + dir + "/"})
+	rule := printable.Shell("echo", "allow perm=any all : dir="+dir+"/")
 	return "to let fapolicyd allow the agent's programs, run on the machine: " + rule +
 		" | sudo tee -a /etc/fapolicyd/rules.d/25-fleet.rules && sudo systemctl restart fapolicyd"
 }
