@@ -13,9 +13,13 @@ import (
 
 func TestMachineWithOwnIntervalStaysPresent(t *testing.T) { // R9
 	t.Parallel()
-	for name, agentd := range map[string]string{"new agent": "agentd", "released agent": released.Second.Need(t).Agentd()} {
+	for _, name := range []string{"new agent", "released agent"} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
+			agentd := "agentd"
+			if name == "released agent" {
+				agentd = released.Second.Need(t).Agentd()
+			}
 			w := newWorldOf(t, "planed", agentd, "--test-silence", programs.ShortSilence.String())
 			w.agent("kiosk", readFile(t, w.data+"/root.pem"))
 			w.must("fleet", "label", "kiosk", "fleet.interval=10m")
