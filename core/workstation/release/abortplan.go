@@ -67,7 +67,8 @@ func (b *Book) planReturnOf(ctx context.Context, r *history.Release, rollback pl
 }
 
 // stopRollout keeps the rollback's machines from starting the bad version, by cancelling their waiting orders. If the
-// rollback covers the whole ring, it first ends the version and its batch.
+// rollback covers all of the version's machines, or the version has already failed or been cancelled, it first calls
+// endVersion.
 func (b *Book) stopRollout(ctx context.Context, r *history.Release, rollback planner.Rollback) error {
 	bad := rollback.From
 	if verdict, ends := rollback.EndsVersion(r); ends {
@@ -86,7 +87,7 @@ func (b *Book) stopRollout(ctx context.Context, r *history.Release, rollback pla
 	return nil
 }
 
-// endVersion records that a version is aborted, and cancels its batch.
+// endVersion stores the verdict that marks a version as aborted, and cancels its batch if that is still running.
 func (b *Book) endVersion(ctx context.Context, r *history.Release, bad *history.Revision, verdict history.VerdictDoc) error {
 	if !bad.IsAborted() {
 		if err := b.shelf.SignVerdict(ctx, r, bad, verdict); err != nil {

@@ -38,8 +38,8 @@ func (b *Book) prepareAgain(ctx context.Context, r *history.Release, opts *Sync)
 	return nil
 }
 
-// replaceEntries stores new per-machine files for these machines. It stores them as a revision, so that fleet sees a
-// gap if the depot later hides them.
+// replaceEntries stores new per-machine files for these machines. It records them as a revision of the release. If the
+// depot later hides them, fleet then sees a gap, instead of sending the old secrets again.
 func (b *Book) replaceEntries(ctx context.Context, r *history.Release, machines []planner.MachineState, opts Sync) error {
 	sets := b.sender.setsOf(ctx, r)
 	archives := map[string][]byte{}

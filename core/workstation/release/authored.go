@@ -15,8 +15,9 @@ func (b *Book) WorkOf(keys ...string) (list []history.Authored) {
 	return list
 }
 
-// KeepGood makes the caller the author of the good versions that rely on these keys, before or after their removal. It skips
-// work that its author was never allowed to publish.
+// KeepGood makes the caller the author of the good versions that depend on these keys, so that removing the keys does
+// not put those versions on hold. It works before or after the removal. It skips a version whose command its author was
+// never allowed to run.
 func (b *Book) KeepGood(ctx context.Context, keys ...string) (steps []Step, failed error) {
 	for _, r := range b.releases {
 		revisions := r.GoodWorkOf(keys)

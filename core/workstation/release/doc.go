@@ -1,4 +1,6 @@
-// Package release keeps a team's releases in its depot, and creates the orders that machines need.
+// Package release keeps a team's releases in its depot, and creates the orders that machines need. A release is stored
+// as a series of revisions. Each is one signed change, such as publishing a version, promoting it or rolling back to
+// it.
 //
 // # Parts
 //

@@ -79,7 +79,9 @@ func (b *Book) Keep(ctx context.Context, r *history.Release) ([]Step, error) {
 	return b.adopt(ctx, r, revisions, nil)
 }
 
-// adopt signs, with the caller's key, each part of these revisions that relies on a former or leaving key.
+// adopt signs these revisions again with the caller's key, wherever they depend on a key that has left the team or is
+// in "leaving". That can affect a revision's verdict, its per-machine files and its own document. adopt then syncs the
+// release, to restart the health checks and replace the waiting orders.
 func (b *Book) adopt(ctx context.Context, r *history.Release, revisions []*history.Revision, leaving []string) ([]Step, error) {
 	kept := map[int64]bool{}
 	for _, v := range revisions {

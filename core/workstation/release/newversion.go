@@ -18,7 +18,8 @@ import (
 	"fleet.example/fleet/core/workstation/release/storage"
 )
 
-// newVersion returns a new revision of the release with this work. It stores nothing.
+// newVersion returns the release's next revision, with this version name and body, for the caller's key to sign. It
+// stores nothing.
 func (s *sender) newVersion(ctx context.Context, r *history.Release, name string, work *history.Body) (*history.Revision, error) {
 	own, err := s.shelf.OwnKey(r)
 	if err != nil {

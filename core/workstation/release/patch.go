@@ -159,7 +159,10 @@ func (s *sender) filesSource(r *history.Release, ready *prepared) func(context.C
 
 // withMissingPatches returns a stored version's patches, plus new ones for machines that none of them fits. The
 // version's document cannot change, so only these orders refer to the new patches, and the depot deletes them at
-// "until". They are not named like a version's files, because a job would then try to prune them, and be refused.
+// "until".
+//
+// The new patches do not use history.FilesPrefix. A job would take such objects for its own version's files and try to
+// prune them, which the depot would refuse.
 func (s *sender) withMissingPatches(ctx context.Context, r *history.Release, ready *prepared, files *depot.KeptFiles, until time.Time) []*depot.KeptPatch {
 	if s.client.Urgent {
 		var cancel context.CancelFunc

@@ -3,8 +3,8 @@ package release
 import "context"
 
 // RecordVerdicts stores a verdict, signed with this command's key, for each version whose state it has verified.
-// Commands call it before they delete machines or remove the keys in "leaving". After that, the results and verdicts
-// signed by those would no longer prove that a version is good.
+// Commands call it before they delete machines or remove the keys in "leaving". Afterward, a deleted machine's results
+// and a removed key's verdicts no longer count, so a good version could lose its proof.
 func (b *Book) RecordVerdicts(ctx context.Context, leaving ...string) error {
 	b.client.Urgent = true
 	for _, r := range b.releases {

@@ -162,7 +162,7 @@ func (s *sender) prepare(ctx context.Context, r *history.Release, d *planner.Del
 // storeForOrders writes what must be in the depot before more orders for a version are submitted: its verdict, if they
 // continue its batch, and any new per-machine files or copies.
 func (s *sender) storeForOrders(ctx context.Context, r *history.Release, ready *prepared) error {
-	if ready.Continues != nil { // a new round hides the earlier results
+	if ready.Continues != nil { // once a new round starts, the plane no longer shows the earlier results
 		if err := s.shelf.WriteVerdict(ctx, r, ready.Version); err != nil {
 			return err
 		}
@@ -189,8 +189,8 @@ func (s *sender) submit(ctx context.Context, ready *prepared) (Sent, error) {
 	return sent, err
 }
 
-// checkOwnLimits returns an error if the work exceeds the limits of the publishing key, because machines would refuse
-// the orders.
+// checkOwnLimits returns an error if the command exceeds the limits of the publishing key, because machines would
+// refuse the orders.
 func (s *sender) checkOwnLimits(r *history.Release, job *batch.Job) error {
 	own, err := s.shelf.OwnKey(r)
 	if err != nil {

@@ -24,7 +24,7 @@ func (s *sender) withSpace(ctx context.Context, r *history.Release, v *history.R
 // of batches that need no retry.
 func (s *sender) freeSpare(ctx context.Context, r *history.Release, v *history.Revision) error {
 	failed := s.client.FreeTeamFiles(ctx, s.client.Depot)
-	if v.Files == v.Number { // any other revision can rely on a version that still looks spare
+	if v.Files == v.Number { // a rollback or promotion reuses older files, which pruning could delete
 		failed = errors.Join(failed, s.shelf.RemoveUnneeded(ctx, r, history.FewestGood))
 	}
 	all, err := Open(ctx, s.client)

@@ -13,8 +13,9 @@ type Span struct {
 	Last  int64 `json:"last"`
 }
 
-// IndexWithoutGaps returns the index document with which a member accepts that the depot has lost revisions, for
-// example after a restore. It closes the gaps numbered "from" or higher. Earlier gaps stay open.
+// IndexWithoutGaps returns the index that a member signs to accept that the depot has lost revisions, for example after
+// a restore. Once it is stored, the missing revisions numbered "from" or higher no longer count as gaps, and so no
+// longer block the release. Gaps with a lower number stay open.
 func (r *Release) IndexWithoutGaps(h Header, from int64) IndexDoc {
 	index := IndexDoc{Header: h, From: from, Lost: []Span{{max(from, r.Head()+1), h.Number}}}
 	for _, v := range r.Revisions {

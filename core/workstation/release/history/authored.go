@@ -16,7 +16,7 @@ type Authored struct {
 	Did     string             // what the key did to the version, such as "published it"
 	Checks  []string           // the names of the machines that run a check that the key wrote
 	Unbound []string           // like Checks, but these machines keep running the check after the key is removed
-	Waiting []wire.OrderRecord // the waiting orders with work that the key wrote
+	Waiting []wire.OrderRecord // the waiting orders for a version that the key wrote
 }
 
 // ReliesOn reports whether a revision depends on one of these keys, so that removing them from the team would put it on
@@ -44,7 +44,8 @@ func (r *Release) PartOf(v *Revision, keys []string) string {
 	return ""
 }
 
-// AddMachinesTo adds to "work" the machines that run v's health check, and the orders for v that are still waiting.
+// AddMachinesTo fills in work.Checks and work.Unbound with the machines that run v's health check, and work.Waiting
+// with the orders for v that are still waiting.
 func (r *Release) AddMachinesTo(work *Authored, v *Revision) {
 	for _, m := range r.Machines {
 		switch has := m.Installed(r.Name); {
@@ -62,8 +63,9 @@ func (r *Release) AddMachinesTo(work *Authored, v *Revision) {
 	}
 }
 
-// WasAllowed reports whether a version's work fits any limits that its author's key has ever had. A job can store a
-// version that exceeds its limits, and nobody should adopt such a version automatically.
+// WasAllowed reports whether the version's author was ever allowed to run its command, under the key's current limits
+// or earlier ones. The depot cannot read a version, so a job can store one that exceeds its limits. An administrator
+// must not adopt such a version automatically, because machines would then run it.
 func (r *Release) WasAllowed(v *Revision) bool {
 	if v.Content == nil {
 		return false
@@ -72,9 +74,10 @@ func (r *Release) WasAllowed(v *Revision) bool {
 	return slices.ContainsFunc(r.Rights.past[v.AuthorKey()], func(key wire.Signer) bool { return order.WithinLimits(key, sample) == nil })
 }
 
-// WorkOf returns the versions that removing the keys with these fingerprints would affect: those that depend on the
-// keys and that machines should have, and those that the keys wrote and that still have running health checks or
-// waiting orders.
+// WorkOf returns the versions that would be affected if the keys with these fingerprints left the team. There are two
+// kinds. A version that machines should have would be put on hold if it depends on one of the keys (see PartOf). And
+// any version that one of the keys wrote is affected while machines still run its health check or have waiting orders
+// for it.
 func (r *Release) WorkOf(keys []string) (list []Authored) {
 	inForce := r.InForce()
 	for _, v := range r.Versions() {
@@ -101,8 +104,9 @@ func (r *Release) WorkOf(keys []string) (list []Authored) {
 	return list
 }
 
-// GoodWorkOf returns the good revisions in use that depend on these keys, which an administrator can adopt. It skips
-// work that its author was never allowed to publish.
+// GoodWorkOf returns the revisions that an administrator can adopt when these keys leave the team: those that are good,
+// are in use (see InUse), and depend on one of the keys. It skips a revision whose command its author was never allowed
+// to run.
 func (r *Release) GoodWorkOf(keys []string) []*Revision {
 	return slices.DeleteFunc(r.InUse(), func(v *Revision) bool { return !IsGood(v) || !r.ReliesOn(v, keys) || !r.WasAllowed(v) })
 }

@@ -35,7 +35,8 @@ func (d CopiesDoc) IsRecent(now time.Time) bool {
 	return now.Sub(d.At) < admissionCopyDays*24*time.Hour
 }
 
-// CopySearch is the input of ChooseCopy: one machine, and the set of per-machine files to search.
+// CopySearch is the input of ChooseCopy. It describes one machine, and the set in which to look for that machine's
+// per-machine file.
 type CopySearch struct {
 	Set      SetID
 	Name     string
@@ -43,7 +44,7 @@ type CopySearch struct {
 	Unjoined error // if set, the machine has not joined, so no new copy may be encrypted for it
 
 	Stored  func(entry string) Copy
-	Entries func() (map[string]Entry, error) // a set can be large, so this is called only if the copies do not decide
+	Entries func() (map[string]Entry, error) // reads the whole set, which can be large, so it is called only if needed
 }
 
 // ChooseCopy returns the name of the per-machine file that a machine gets, and which stored copy its order should
@@ -75,8 +76,9 @@ func (r *Release) ChooseCopy(s CopySearch) (string, Copy, error) {
 	return name, NoCopy, nil
 }
 
-// chooseStoredCopy is ChooseCopy for a command that can only use existing copies: a job, which cannot decrypt the set,
-// or any command while CopySearch.Unjoined is set.
+// chooseStoredCopy is ChooseCopy for a command that cannot make a new copy, and so must use a stored one. That is the
+// case for a job, which cannot decrypt the per-machine files, and for a machine that has not joined
+// (CopySearch.Unjoined).
 func (r *Release) chooseStoredCopy(s CopySearch) (string, Copy, error) {
 	name, err := orderspec.ChooseEntry(s.Name, s.Labels, func(name string) bool { return s.Stored(name) != NoCopy })
 	if err != nil {

@@ -3,9 +3,13 @@
 //
 // # Terms
 //
-//   - A revision is one signed change to a release: a version, a promotion of a version to more machines, new
-//     per-machine files, or the release's removal. Its number is the time of signing, in milliseconds. A rollback
-//     publishes an earlier version under a new number.
+//   - A version is what a user publishes and machines install, such as app=v2. Its work is the command that it runs,
+//     with its scripts, files and options.
+//   - A revision is one signed change to a release: publishing a version, promoting it to more machines, replacing
+//     per-machine files, or removing the release. Its number is the time of signing, in milliseconds. One version can
+//     have several revisions: a rollback to v1 publishes v1 again, under a new number. Where the difference does not
+//     matter, "version" also stands for the revision that published it.
+//   - A version has ended if it failed or was cancelled.
 //   - A mark is the name and number that identify a version to machines. A promotion has the mark of its version.
 //   - A ring is the machines that one selection chooses. A pilot is a machine that gets a version before its promotion.
 //   - An entry, in identifiers, is a per-machine file: what one machine gets from --each, usually a secret. A set is
@@ -50,7 +54,7 @@
 //
 // A promotion has a state of its own, but is good only while its version is good.
 //
-// Held is not a state. A version in any state is held while its work, its verdict or its per-machine files rely on a key that has
-// lost the right to write them (held.go). A machine that should have a held version gets nothing, until an administrator
-// keeps that version or someone replaces it.
+// Held is not a state. A version in any state is held while its command, its verdict or its per-machine files rely on a
+// key that has lost the right to write them (held.go). A machine that should have a held version gets nothing, until an
+// administrator keeps that version or someone replaces it.
 package history

@@ -121,19 +121,21 @@ type VersionDoc struct {
 	MaxFailed int `json:"max_failed,omitempty"`
 	// LastGood is the number of the latest good revision at the time of signing, or 0.
 	LastGood int64 `json:"last_good,omitempty"`
-	// Ended lists the recent revisions that had failed or been cancelled when this one was signed. If the depot later
-	// hides such a verdict, this list exposes it.
+	// Ended lists the numbers of the recent revisions that had failed or been cancelled when this one was signed.
+	// Without it, the depot could make a bad version look good again by hiding the verdict that says so.
 	Ended []int64 `json:"ended,omitempty"`
 	// EntryParts is how many documents of per-machine files were stored with this revision, so that a reader notices if
 	// one is missing.
 	EntryParts int `json:"entry_parts,omitempty"`
-	// Guarded means that a limited key supplied the files, and a member later signed the revision again. The orders
-	// keep the restrictions that apply to a limited key's files.
+	// Guarded means that a limited key supplied the version's files, and that an administrator has since become its
+	// author. The orders still set wire.Order.GuardFiles, so that machines keep those files from changing how the
+	// scripts run. Otherwise adopting a job's version would let the job's files run code that its key does not allow.
 	Guarded bool `json:"guarded,omitempty"`
 
 	// Rings is set if the team was upgraded when the revision was signed, and then Previous and Scope are set too. With
-	// rings, different machines can have different good versions. Without them, a good version supersedes all earlier
-	// ones.
+	// rings, a version affects only the machines that it selects, so one site can stay on v1 while another runs v2.
+	// Without rings, a good version replaces all earlier ones, and the machines that it does not select leave the
+	// release.
 	Rings bool `json:"rings,omitempty"`
 	// Previous is the number of the revision before this one, or 0.
 	Previous int64 `json:"previous,omitempty"`
@@ -160,11 +162,12 @@ type MemberFields struct {
 	Aborts int64 `json:"aborts,omitempty"`
 	// Rollback is set by fleet release back. Older programs set only the two fields above, and not always.
 	Rollback bool `json:"rollback,omitempty"`
-	// Author is the key that wrote the work, if that is not the signer. For example, when a member rolls back to a
-	// job's version, the job stays the author, and its limits still apply.
+	// Author is the key that wrote the version's command, if that is not the signer. For example, when a member rolls
+	// back to a job's version, the job stays the author, and its limits still apply.
 	Author string `json:"author,omitempty"`
-	// Reach is the key that originally wrote the work, if an administrator has since become the author with fleet
-	// release keep. The version stays limited to the machines in that key's --on.
+	// Reach is the key that originally wrote the version's command, if an administrator has since become the author
+	// with fleet release keep. If that key was restricted to some machines with --on, the version stays restricted to
+	// them.
 	Reach string `json:"reach,omitempty"`
 	// Only is set by --only: once the version is good, machines that it does not select leave the release.
 	Only bool `json:"only,omitempty"`
@@ -178,15 +181,17 @@ type MemberFields struct {
 	// NewEntries means that this revision is not a version. It only replaces the per-machine files of the machines that
 	// it selects.
 	NewEntries bool `json:"new_entries,omitempty"`
-	// CopiedFrom is set if those files are not new secrets, but were copied for machines whose name or labels changed.
-	// It is the number of the set that holds the originals.
+	// CopiedFrom is set with NewEntries if the per-machine files are not new secrets, but existing ones that were
+	// copied for machines whose name or labels changed. It is the number of the set that holds the originals.
 	CopiedFrom int64 `json:"copied_from,omitempty"`
-	// OwnFrom records, by machine ID, what Release.OwnEntriesFrom returned before this revision. Once a machine
-	// installs these files, it reports this revision's number, so the earlier value could not be computed again.
+	// OwnFrom is set with NewEntries. It saves, by machine ID, the result of Release.OwnEntriesFrom from before this
+	// revision. That result depends on the set number that the machine reports, which changes once the machine installs
+	// these files.
 	OwnFrom map[string]int64 `json:"own_from,omitempty"`
 }
 
-// SetID identifies the set of per-machine files that a version uses. It is the zero value if the version has none.
+// SetID identifies a version's set: the per-machine files that were published together with one --each. Later versions
+// can inherit the same set. It is the zero value if the version has no per-machine files.
 type SetID struct {
 	Entries  int64      `json:"entries,omitempty"` // the number of the revision that created the set
 	EachName wire.Exact `json:"each_name,omitempty"`
@@ -203,7 +208,7 @@ type Body struct {
 	Machines Selection             `json:"machines"`
 	Files    *depot.KeptFiles      `json:"files,omitempty"`
 	Patch    *depot.KeptPatch      `json:"patch,omitempty"`
-	// MorePatches holds any patches after the first. They are a separate field because the programs of 4327fdef read
+	// MorePatches holds any patches after the first. They are a separate field because older versions of fleet read
 	// only Patch.
 	MorePatches []*depot.KeptPatch `json:"more_patches,omitempty"`
 	// MachineIDs maps each name in Machines to the ID that it had at signing, so that the version follows a machine
@@ -305,7 +310,9 @@ func (w Body) OfPromotion() Body {
 		Work: orderspec.Work{Window: w.Work.Window, NotBefore: w.Work.NotBefore}}
 }
 
-// Digest identifies the work of a version, without its times and pacing. In a team without rings, it includes the selection.
+// Digest returns the value for VersionDoc.Digest, which tells whether two publications of a version have the same
+// content. It covers the command, files, variables and daily window, but not the pacing or the start and expiry times.
+// It covers the selection only if v was published without rings.
 func (w Body) Digest(v *Revision) ([]byte, error) {
 	if v.Rings {
 		w.Machines = Selection{}

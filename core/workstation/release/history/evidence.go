@@ -64,9 +64,10 @@ func (v *Revision) FailureLimit() int {
 	return v.MaxFailed
 }
 
-// ProvingOrders returns the IDs of the orders whose results count in this round of a version's batch. After a retry,
-// normally only the new round counts. The first round still counts if the version has neither canaries nor --max-failed
-// and no member ended it, because then the retry is not a second attempt at a failed version.
+// ProvingOrders returns the IDs of the orders whose results decide the version's state in this round of its batch.
+// Normally those are only the round's own orders: a retry is a new attempt, so earlier results must not count. The
+// first round's orders count too if the version has neither canaries nor --max-failed, and no member marked it as
+// failed or cancelled. A retry then only continues the rollout.
 func (v *Revision) ProvingOrders(round int) []string {
 	ids := []string{orderspec.OrderID(v.BatchID(), round)}
 	canFail := v.Canary > 0 || v.FailureLimit() > 0

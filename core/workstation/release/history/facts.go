@@ -13,7 +13,7 @@ type facts struct {
 
 	// These two come from results that machines signed.
 	canariesSucceeded bool
-	failureSigned     bool // enough failures to end the version, by its own pacing
+	failureSigned     bool // a canary failed, or --max-failed machines did
 
 	// These come from the verdict of someone who was a full member, and who may have left the team since.
 	recordedGood     bool
@@ -82,8 +82,8 @@ func (q inquiry) provedAtPlane() bool {
 	return q.Signed.Successes() >= needed
 }
 
-// provedByJob reports whether the job's verdict contains enough signed successes. They do not count if a member marked
-// that round, or a later one, as failed or cancelled.
+// provedByJob reports whether the verdict of the publishing job contains enough signed successes to make the version
+// good. It returns false if a member has marked the same round of the batch, or a later round, as failed or cancelled.
 func (q inquiry) provedByJob() bool {
 	if q.Claimed.Successes() < q.v.ProofsNeeded() {
 		return false
@@ -93,7 +93,8 @@ func (q inquiry) provedByJob() bool {
 }
 
 // memberHasEnded reports whether a member's verdict says that the version failed or was cancelled, in any round. It
-// ignores a key that has since been limited, because that key may have written the verdict after losing the right to.
+// ignores a verdict whose key has since been limited, because that key can still write to the depot, and may have
+// backdated the verdict.
 func (q inquiry) memberHasEnded() bool {
 	return q.v.Verdict.saysEnded() && !q.r.Rights.WasNarrowed(q.v.Verdict.Signer)
 }
@@ -131,7 +132,8 @@ func (q inquiry) planeReportsFailure(proved bool) bool {
 	return q.Batch.State == wire.BatchDone && q.Batch.Counts.Succeeded == 0 && q.Failure
 }
 
-// failureSigned reports whether signed results confirm a failure that the job or the plane reports.
+// failureSigned reports whether the job or the plane says that the version failed, and results that machines signed
+// confirm it.
 func (q inquiry) failureSigned(proved bool) bool {
 	if q.jobReportsEnd() && q.v.isEndedBy(q.Claimed, q.v.Claim.Doc.Round, proved) {
 		return true
@@ -160,8 +162,9 @@ func (q inquiry) endReported(proved bool) bool {
 	return q.Batch.State == wire.BatchCancelled || q.planeReportsFailure(proved)
 }
 
-// oldJobEnd returns Failed or Cancelled if a job's verdict is the only record that the version ended, and otherwise "".
-// It applies only to versions without rings, whose verdicts may contain no results to verify.
+// oldJobEnd returns Failed or Cancelled if the publishing job's verdict says so and the plane no longer has the batch,
+// and otherwise "". It applies only to versions without rings, because older versions of fleet stored no results in a
+// job's verdict, so there is nothing to verify.
 func (q inquiry) oldJobEnd() string {
 	if !q.v.Rings && q.batchForgotten() && q.jobReportsEnd() {
 		return q.v.Claim.Doc.State
@@ -185,8 +188,9 @@ func (q inquiry) endHidden() bool {
 	return false
 }
 
-// mayReportEnd reports whether to believe VersionDoc.Ended in a revision that this key signed. A member may report on
-// any version, but a job only on its own.
+// mayReportEnd reports whether to believe a revision that this key signed, when its Ended field says that q.v failed or
+// was cancelled. A member may say that about any version, but a job only about its own. Otherwise a job could block
+// other users' versions.
 func (q inquiry) mayReportEnd(signer string) bool {
 	isMember := q.r.Rights.WasFull(signer) && !q.r.Rights.WasNarrowed(signer)
 	return isMember || signer == q.v.Signer
@@ -202,7 +206,7 @@ func (q inquiry) seemsProved() bool {
 		return true
 	case q.batchForgotten():
 		return q.installations() > 0
-	case v.Promotes != 0: // the pilots have the version without this promotion
+	case v.Promotes != 0: // the pilots already had the version, so installations say nothing about its promotion
 		return false
 	}
 	// After a retry, the plane no longer shows the earlier round's results. Members and jobs store a verdict before

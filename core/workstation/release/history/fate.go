@@ -50,8 +50,9 @@ func (r *Release) FateOf(mark wire.ReleaseMark, v *Revision) string {
 	return fmt.Sprintf("%s %s; machines that come online or join later get %s", what, StateWords(v.State), fallback)
 }
 
-// fallbacksOf returns the versions that machines get instead of a failed or cancelled one. A job cannot read
-// selections, so for a job it returns every version in force, down to the latest one of the same ring.
+// fallbacksOf returns the versions that machines get instead of "ended", which failed or was cancelled. A job cannot
+// read which machines a version selects. For a job, it therefore returns every version that could apply: those from
+// InForce, newest first, up to and including the first one that has the same ring as "ended".
 func (r *Release) fallbacksOf(ended *Revision) (list []*Revision) {
 	all := r.Candidates()
 	for _, v := range r.InForce() {

@@ -14,7 +14,12 @@ import (
 const newFor = 24 * time.Hour
 
 // IsSettingUp reports whether installing the release is part of the machine's initial setup. A new machine needs its
-// software immediately, so that installation ignores the fleet.freeze and fleet.window labels.
+// software immediately, so that installation ignores the fleet.window label. It also ignores fleet.freeze, unless the
+// machine replaces a frozen one (see IsFrozen).
+//
+// A machine that already has a version of the release is never being set up. One that has not joined yet always is, and
+// so is one whose order was signed during its setup. For the others, two of these must hold: it has no other release,
+// it was admitted less than a day ago, and the release is older than the machine.
 func (r *Release) IsSettingUp(m *Machine) bool {
 	if m.Installed(r.Name).Version != "" {
 		return false
@@ -47,8 +52,9 @@ func (m *Machine) replacesFrozen() bool {
 	return false
 }
 
-// InheritedVersion returns the name of the version that a machine must install because it replaces a machine that was
-// frozen at that version. It returns "" for other machines, and once a version is installed.
+// InheritedVersion returns the name of the version that a new machine must install because it replaces a machine that
+// was frozen at that version. It returns "" if the machine replaces no frozen machine, is not frozen itself, or already
+// has a version.
 func (r *Release) InheritedVersion(m *Machine) string {
 	if !r.IsFrozen(m) || m.Installed(r.Name).Version != "" {
 		return ""

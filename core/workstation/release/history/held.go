@@ -30,8 +30,9 @@ func (r *Release) SetBody(v *Revision, opened Body) {
 		r.setPromotion(v, opened)
 		return
 	}
-	// The author's limits are checked against the work below. Take these fields from the revision's document, so that
-	// the work that is checked is the work that the orders will contain.
+	// confineToAuthor checks the body against the author's limits. Orders take the following fields from the revision's
+	// document, so copy them into the body first. Otherwise a job could pass the check with one value and have another
+	// one sent.
 	opened.Work.Release = new(v.Mark())
 	opened.Work.Each = ""
 	if v.Entries != 0 {
@@ -56,9 +57,10 @@ func (w Body) isConsistentWith(v *Revision) bool {
 	return len(w.Work.Argv) > 0 && namesFiles == hasArchive && namesFiles == hasPieces
 }
 
-// confineToAuthor applies the author's current limits to a version's work, as a machine would. Members sign the orders
-// of later syncs with their own keys, so without this a job could use them to run work that it may not run itself. It
-// returns the reason why the version is held, or nil.
+// confineToAuthor checks a version's command against its author's current limits, as a machine would, and returns the
+// reason why the version is held, or nil. Machines cannot make that check themselves, because the orders of a later
+// sync are signed by the member who runs it. Without it, a job could publish any command and wait for a member to sign
+// it.
 func (r *Release) confineToAuthor(v *Revision) error {
 	key, listed := teamlist.FindKey(r.Rights.Keys, v.AuthorKey())
 	if !listed {
@@ -73,7 +75,8 @@ func (r *Release) confineToAuthor(v *Revision) error {
 	return nil
 }
 
-// CheckStillFull returns an error if only a full member may sign a revision, and its signer is no longer a full member.
+// CheckStillFull returns an error if a revision uses a feature that is reserved for full members, such as --only or a
+// promotion, and its signer is no longer a full member.
 func (r *Release) CheckStillFull(v *Revision) error {
 	signsForAnother := v.Author != "" || v.Reach != ""
 	changesRings := v.Only || v.Promotes != 0
@@ -109,8 +112,8 @@ func (r *Release) CheckEntries(v *Revision) error {
 	return nil
 }
 
-// CheckNotHeld returns an error if a version is held, which means that its work, its verdict or its per-machine files
-// depend on a key that has since been removed or restricted. fleet creates no orders for a held version.
+// CheckNotHeld returns an error if a version is held, which means that its command, its verdict or its per-machine
+// files depend on a key that has since been removed or restricted. fleet creates no orders for a held version.
 func (r *Release) CheckNotHeld(v *Revision) error {
 	if err := v.CheckPublisher(); err != nil {
 		return err
@@ -132,8 +135,9 @@ func (r *Release) CheckNotHeld(v *Revision) error {
 	return r.CheckEntries(v)
 }
 
-// setPromotion is SetBody for a promotion. The work comes from the promoted version, so it stays within the limits of that
-// version's author.
+// setPromotion is SetBody for a promotion. A promotion stores only its machines, pacing, timing and patches, so the
+// command and files are copied from the version that it promotes. The author's limits need no second check here:
+// SetBody checked them for that version, and CheckNotHeld holds a promotion whenever its version is held.
 func (r *Release) setPromotion(v *Revision, opened Body) {
 	base := v.Base
 	matches, err := opened.Machines.Matcher()

@@ -5,8 +5,8 @@ import (
 	"slices"
 )
 
-// InUse returns the revisions that machines get now or would get after one rollback, and those that supply their
-// per-machine files.
+// InUse returns the revisions that still matter to machines: the versions that they should have now or would get after
+// one rollback, and the revisions that supply their per-machine files.
 func (r *Release) InUse() []*Revision {
 	withFiles := r.Needed(FewestGood)
 	for _, m := range r.Machines {
@@ -31,7 +31,7 @@ func (r *Release) ToKeep() []*Revision {
 	})
 }
 
-// IsBy reports whether one of these keys has signed a revision, or has written its work.
+// IsBy reports whether one of these keys signed the revision, or is named as its Author.
 func (v *Revision) IsBy(keys []string) bool {
 	return slices.Contains(keys, v.Signer) || slices.Contains(keys, v.Author)
 }
@@ -45,8 +45,9 @@ func (r *Release) ToDeclareGood() []*Revision {
 	})
 }
 
-// VerdictToAdopt returns the verdict that a member must sign so that a revision keeps its state, and whether one is
-// needed. A verdict stops counting when its signer leaves the team. A job's verdict also stops counting when the
+// VerdictToAdopt returns the verdict that a member must sign so that a good or failed revision keeps its state, and
+// whether one is needed. It is needed if the existing verdict is about to stop counting. A member's verdict stops
+// counting when its signer leaves the team, as the keys in "leaving" will. A job's verdict stops counting when the
 // version gets a new author.
 func (r *Release) VerdictToAdopt(v *Revision, changesAuthor bool, leaving []string) (doc VerdictDoc, needed bool) {
 	doc = VerdictDoc{State: v.State, Aborted: v.IsAborted()}
@@ -71,8 +72,9 @@ func (r *Release) DocumentToAdopt(v *Revision) VersionDoc {
 	return doc
 }
 
-// EntriesToAdopt returns the documents with a revision's per-machine files and their copies that must be signed again,
-// because their signers may no longer add files, or are in "leaving".
+// EntriesToAdopt returns the depot objects that an administrator must sign again so that a revision's per-machine files
+// stay usable. Those are the documents with the files or their copies whose signer may no longer add files, or is in
+// "leaving".
 func (r *Release) EntriesToAdopt(v *Revision, leaving []string) []Object {
 	return slices.DeleteFunc(slices.Concat(r.ObjectsOf(KindEntries, 0), r.ObjectsOf(KindCopies, 0)), func(o Object) bool {
 		signer := r.Rights.SignerOf(o)
@@ -81,8 +83,8 @@ func (r *Release) EntriesToAdopt(v *Revision, leaving []string) []Object {
 	})
 }
 
-// OnceAcceptedEntries reports whether a signer's files counted as part of a set before its key was removed. See
-// AcceptsEntries.
+// OnceAcceptedEntries reports whether fleet trusted the per-machine files that a key added to a set while that key was
+// still in the team. See AcceptsEntries.
 func (r *Release) OnceAcceptedEntries(set SetID, signer string) bool {
 	return r.Rights.WasFull(signer) || signer == set.EntriesBy
 }

@@ -139,9 +139,10 @@ func (r *Release) OpenGaps() []Gap {
 	})
 }
 
-// confirmsLoss reports whether publishing v accepted the loss of the revision with this number. A restore loses
-// everything after the backup, including revisions that only a colleague or an offline machine has seen. So if v
-// accepts one loss between its predecessor and itself, it accepts all of them.
+// confirmsLoss reports whether v was published with --accept-gap, and thereby accepted the loss of the revision with
+// this number. That is so if v.Lost lists the number. A restore also loses revisions that v's publisher never saw, and
+// so could not list. If v has rings and lists any number between its predecessor and itself, it therefore accepts every
+// number in that range.
 func (v *Revision) confirmsLoss(number int64) bool {
 	isAtEnd := func(lost int64) bool { return v.Previous < lost && lost < v.Number }
 	return slices.Contains(v.Lost, number) || (v.Rings && isAtEnd(number) && slices.ContainsFunc(v.Lost, isAtEnd))
@@ -223,9 +224,11 @@ func (r *Release) AskMember(missing error) error {
 	return fault.Of(missing).WithSteps(r.AcceptGapStep().By("a member with full access (" + phrase.Names(members) + ")"))
 }
 
-// NumberToRemember returns the revision number that this workstation should store as the latest it has seen, given the
-// one stored before. If that revision is now missing, a member keeps its number until the loss is accepted, because
-// nobody else may know of it. A job cannot accept a loss, so it does not insist on the number.
+// NumberToRemember returns the revision number that this workstation should store as the latest that it has seen.
+// "before" is the number that it stored last time, and the result is never lower.
+//
+// If the depot has lost revision "before", a member keeps that number until the loss is accepted, because it may be the
+// only evidence of the gap. A job cannot accept a loss, so it moves on as soon as the depot has a later revision.
 func (r *Release) NumberToRemember(before int64) int64 {
 	isLost := slices.ContainsFunc(r.OpenGaps(), func(g Gap) bool { return g.Number == before })
 	isJob := slices.ContainsFunc(r.Revisions, func(v *Revision) bool { return errors.Is(v.Unreadable, ErrNoTeamKey) })

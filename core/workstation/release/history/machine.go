@@ -114,7 +114,7 @@ func (r *Release) MachineNamed(name string) *Machine {
 }
 
 // WithOutdated returns a copy of the machine as it would look after fleet cancelled the orders for which outdated() is
-// true. The planner uses it to decide which orders must replace them.
+// true. The planner uses the copy to decide which new orders the machine will need.
 func (m *Machine) WithOutdated(outdated func(wire.OrderRecord) bool) *Machine {
 	cancel := func(orders []wire.OrderRecord) []wire.OrderRecord {
 		orders = slices.Clone(orders)

@@ -32,8 +32,8 @@ func (r *Release) LacksVerdict(v *Revision) bool {
 	return !r.isRecordedByMember(v)
 }
 
-// NeedsVerdict reports whether the key with the fingerprint "own" should store a verdict for v, because one is missing
-// and this key's verdict would count.
+// NeedsVerdict reports whether the key with the fingerprint "own" should store a verdict for v. It should if v lacks a
+// verdict (see LacksVerdict), and readers would believe one from this key.
 func (r *Release) NeedsVerdict(v *Revision, own string) bool {
 	switch {
 	case !r.LacksVerdict(v):
@@ -49,9 +49,9 @@ func (v *Revision) isRecordedByJob() bool {
 	return v.Claim.says(v.State) && len(v.Claim.Doc.Results) > 0
 }
 
-// WorthRecording returns the revisions that should have a member's verdict. Each verdict can cost the member a touch of
-// a security key, so it skips revisions that a job has already recorded and that are no longer in use, if they are good
-// or old enough to be pruned.
+// WorthRecording returns the revisions for which a member should store a verdict. Each verdict can cost a touch of a
+// security key, so an upgraded team skips a revision if all of these hold: its job has already stored a verdict, it is
+// no longer in use (see InUse), and it is either good or old enough to be pruned.
 func (r *Release) WorthRecording() []*Revision {
 	if !r.HasRings {
 		return r.Needed(FewestGood)

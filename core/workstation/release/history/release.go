@@ -35,7 +35,11 @@ type Release struct {
 }
 
 // Revision is one signed change to a release: a version, a promotion, new per-machine files, or the release's removal.
-// A promotion has its own number and batch, but shares the work and the Mark of the version that it promotes.
+//
+// A version is what users see, such as app=v2, and it can have several revisions. Publishing v2, promoting it to more
+// machines, and later rolling back to it are three revisions, each with its own number and batch. A promotion shares
+// the command and the Mark of the version that it promotes. A rollback gets a new Mark, because machines refuse a lower
+// number than they have.
 type Revision struct {
 	VersionDoc
 	Judgement
@@ -56,7 +60,7 @@ func (v *Revision) Mark() wire.ReleaseMark {
 	return wire.ReleaseMark{Name: v.Release, Version: v.Version, Number: cmp.Or(v.Promotes, v.Number)}
 }
 
-// AuthorKey returns the fingerprint of the key whose limits apply to the work.
+// AuthorKey returns the fingerprint of the key whose limits apply to the revision's command.
 func (v *Revision) AuthorKey() string {
 	if v.Base != nil {
 		return v.Base.AuthorKey()
@@ -64,7 +68,8 @@ func (v *Revision) AuthorKey() string {
 	return cmp.Or(v.Author, v.Signer)
 }
 
-// Origin returns the fingerprint of the key that first wrote the work.
+// Origin returns the fingerprint of the key that first wrote the revision's command. Unlike AuthorKey, it does not
+// change when an administrator adopts the revision.
 func (v *Revision) Origin() string {
 	if v.Base != nil {
 		return v.Base.Origin()
@@ -94,7 +99,7 @@ func (r *Release) Head() int64 {
 	return r.Revisions[0].Number
 }
 
-// Find returns the first version for which wanted() returns true, or nil.
+// Find returns the first revision for which wanted() returns true, or nil.
 func Find(versions []*Revision, wanted func(*Revision) bool) *Revision {
 	if i := slices.IndexFunc(versions, wanted); i >= 0 {
 		return versions[i]
@@ -138,8 +143,9 @@ func (r *Release) ObjectsOf(kind string, number int64) (list []Object) {
 // TrustOf returns what a key may do with the release today.
 func (r *Release) TrustOf(fingerprint string) Trust { return r.Rights.trustOf(fingerprint, r.Name) }
 
-// AddRevision adds a revision, unless its signer never had the right to write it. fleet release keep signs a revision
-// again under the same number, so if two documents share a number, the one with the more trusted author wins.
+// AddRevision adds a revision, unless its signer never had the right to write it. Two documents can have the same
+// number, because fleet release keep signs a revision again without renumbering it. The document with the more trusted
+// author then wins.
 func (r *Release) AddRevision(s SignedDoc[VersionDoc]) {
 	v := &Revision{VersionDoc: s.Doc, Signer: s.Signer}
 	if mark := v.Mark(); mark.Check() != nil || !r.Rights.admits(s.Signer, r.Name, KindVersion) {
@@ -162,9 +168,9 @@ func (r *Release) AddRevision(s SignedDoc[VersionDoc]) {
 	}
 }
 
-// DropFalseRemovals drops removals that may be forged. A key that was once full and is now limited can still write a
-// removal and backdate it. A real removal deletes all earlier revisions, so from such a key only the oldest revision is
-// believed to be one.
+// DropFalseRemovals drops removals of the release that may be forged. Only a full member may remove a release, but a
+// key that was full and is now limited can still write a removal and backdate it. A real removal deletes all earlier
+// revisions. So a removal from such a key is believed only if no earlier revision exists.
 func (r *Release) DropFalseRemovals() {
 	if len(r.Revisions) == 0 {
 		return
@@ -205,8 +211,11 @@ func (r *Release) NextNumber(now time.Time) int64 {
 	return number
 }
 
-// Restores reports whether v is a good rollback that aborted a rollout and reinstalled the same version as "other".
-// Machines on v and on "other" then run the same version under different numbers.
+// Restores reports whether v is a rollback that put machines back on the same version as "other". v must have aborted a
+// rollout (see MemberFields.Aborts), and its own state must be Good.
+//
+// For example, v2 fails on a canary, and fleet release back publishes v1 again for just that machine. The rollback is a
+// new revision with its own number. So the canary and the other machines report different numbers, although all run v1.
 func (v *Revision) Restores(other *Revision) bool {
 	return v.Aborts != 0 && IsGood(v) && v.Version == other.Version
 }
@@ -271,7 +280,8 @@ func (v *Revision) HasCheck() bool {
 // IsRollback reports whether fleet release back has published the revision.
 func (v *Revision) IsRollback() bool { return v.Rollback || v.TakesBack != 0 || v.Aborts != 0 }
 
-// NewRevision returns the next revision of the chain. The caller adds its team, submitter and scope, and stores it.
+// NewRevision returns the release's next revision, with a new number. The caller adds its team, submitter and scope,
+// and stores it.
 func (r *Release) NewRevision(version, signer string, work *Body, now time.Time) (v *Revision, err error) {
 	v = &Revision{Signer: signer, Content: work}
 	v.Header = Header{Kind: KindPrefix + KindVersion, Release: r.Name, Number: r.NextNumber(now)}

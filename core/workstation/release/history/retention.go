@@ -40,8 +40,9 @@ func (r *Release) onMachines() (list []*Revision) {
 	return list
 }
 
-// WithInstalled returns "needed" plus the revisions from onMachines. Their files must stay too, because the next patch
-// is made from them, or a rollback returns to them.
+// WithInstalled returns "needed" plus the revisions from onMachines. The depot must keep their files too: the next
+// version's patch is made from the installed files, and rolling back a hotfix returns to the version that it replaced.
+// For a team that is not upgraded, or a removed release, it adds nothing.
 func (r *Release) WithInstalled(needed []*Revision) []*Revision {
 	if !r.HasRings || !r.Exists() {
 		return needed
@@ -57,11 +58,11 @@ const (
 	// UnfinishedFor is how long uploaded files may stay in the depot without a version document. A publisher uploads
 	// the files first, so until then they may belong to a publication in progress.
 	UnfinishedFor = 24 * time.Hour
-	// MostGood is how many good versions keep their files while the depot has room. FewestGood applies when it is
-	// nearly full.
+	// MostGood is how many good versions keep their files while the depot has room. FewestGood applies when the depot
+	// is nearly full, and in a team that is not upgraded.
 	MostGood, FewestGood = 20, 2
-	// Pruning always keeps the documents of the latest KeptRevisions revisions. Removing older ones takes a signed
-	// index, so it waits until RevisionsPerIndex of them can go at once.
+	// In an upgraded team, pruning always keeps the documents of the latest KeptRevisions revisions. Removing older
+	// ones requires a member to sign an index, so pruning waits until it can remove RevisionsPerIndex of them at once.
 	KeptRevisions, RevisionsPerIndex = 40, 10
 )
 
@@ -115,8 +116,8 @@ func (v *Revision) canReturnTo(earlier *Revision) bool {
 	return IsGood(earlier) && earlier.Mark().Number < v.Mark().Number && earlier.Version != v.Version
 }
 
-// NeededSets returns the numbers of the sets of per-machine files that must stay, because machines may get a file from
-// them when installing one of these versions. See SetsFor.
+// NeededSets returns the numbers of the sets of per-machine files that pruning must keep. A machine that installs one
+// of the versions in "withFiles" may get its file from that version's own set, or from another one (see SetsFor).
 func (r *Release) NeededSets(withFiles []*Revision) map[int64]bool {
 	sets := map[int64]bool{}
 	oldest := r.Head() + 1
@@ -135,13 +136,13 @@ func (r *Release) NeededSets(withFiles []*Revision) map[int64]bool {
 		}
 	}
 	for _, v := range r.onMachines() {
-		if v.Entries != 0 { // keep only this set, so that one dead machine does not keep every later set too
+		if v.Entries != 0 { // leave "oldest" alone, or one dead machine would keep every later set in the depot
 			sets[v.Entries] = true
 		}
 	}
 	oldestOfRing := oldest
 	rings := map[string]bool{}
-	for _, v := range r.Versions() { // a set serves its ring until a later --each for the same ring is good
+	for _, v := range r.Versions() { // each ring needs the set from its latest good --each
 		bringsSet := v.Entries != 0 && (v.Entries == v.Number || !v.Rings)
 		if IsGood(v) && bringsSet && !rings[r.ringKey(v)] {
 			rings[r.ringKey(v)] = true
@@ -260,8 +261,10 @@ type Pruning struct {
 }
 
 // PlanPruning decides what stays in the depot, keeping the files of up to "good" good versions. In an upgraded team,
-// only a member removes documents, because that takes an index, which a job cannot sign. "allowed" is false if nothing
-// may be pruned, because the release has a gap, or the revision that ended the earlier versions is in doubt.
+// only a member removes documents, because that requires an index, which a job cannot sign.
+//
+// "allowed" is false if nothing may be pruned, because the earlier versions may be needed again. That is so if the
+// release has a gap, or if the revision that retired them (see Floor) is not certain to be valid.
 func (r *Release) PlanPruning(good int, byMember bool) (p Pruning, allowed bool) {
 	floor := r.Revision(r.Floor())
 	isDoubtful := floor != nil && (!IsGood(floor) || (floor.Only && r.Rights.WasNarrowed(floor.Signer)))

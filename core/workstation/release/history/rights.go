@@ -107,8 +107,8 @@ func (t Rights) WasNarrowed(fingerprint string) bool {
 	return wasLimited && t.WasFull(fingerprint)
 }
 
-// Reaches reports whether a key is, or ever was, allowed on a machine, given as in Machine.Address. If "address" is
-// empty, it reports whether the key was allowed on all machines.
+// Reaches reports whether a key is, or ever was, allowed on the machine whose Machine.AudienceKey is "address". If
+// "address" is empty, it reports whether the key was allowed on all machines.
 func (t Rights) Reaches(fingerprint, address string) bool {
 	return slices.ContainsFunc(t.past[fingerprint], func(key wire.Signer) bool { return key.CountsOn(address) })
 }

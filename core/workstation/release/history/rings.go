@@ -32,7 +32,7 @@ func (r *Release) Versions() (list []*Revision) {
 }
 
 // endsEarlier reports whether a revision retires all earlier versions, even for machines that it does not select. A
-// removal does that, and so does a good version with --only.
+// removal does that. So does a good version with --only, and normally one that was published without rings.
 func (r *Release) endsEarlier(v *Revision) bool {
 	wasGood := IsGood(v) || (v.State == Undecided && v.Proved)
 	switch {
@@ -132,8 +132,8 @@ type coverage struct {
 	selections []Selection     // only of readable versions whose authors reach all machines
 }
 
-// servesFutureMachines reports whether a machine that joins later could get v, because the later good versions do not
-// select everything that v selects.
+// servesFutureMachines reports whether a machine that joins later could get v. That is possible unless the newer good
+// versions, described by "later", select every machine that v could select.
 func (r *Release) servesFutureMachines(v *Revision, later coverage) bool {
 	damaged := v.Unreadable != nil && !errors.Is(v.Unreadable, ErrNoTeamKey)
 	replacedInRing := v.Rings && later.rings[r.ringKey(v)]
@@ -152,8 +152,8 @@ func (r *Release) servesFutureMachines(v *Revision, later coverage) bool {
 	return true
 }
 
-// ringKey identifies a version's ring. Two versions have the same key if their selections are equal, and their authors
-// either both have access to all machines or are the same key.
+// ringKey returns a string that is equal for two versions of the same ring, which normally means the same selection. A
+// key with --on reaches only some of the machines that it selects, so its versions form a ring of their own.
 func (r *Release) ringKey(v *Revision) string {
 	if r.reachesAll(v) {
 		return string(v.Scope)

@@ -219,7 +219,8 @@ func (s Selection) checkNames(machines []*Machine) error {
 	return nil
 }
 
-// NamesMachine reports whether a selection has the machine's name or ID. A pattern does not name a machine.
+// NamesMachine reports whether the selection lists this machine by its exact name or ID. Matching a pattern such as
+// web-* does not count.
 func (s Selection) NamesMachine(m *Machine) bool {
 	return slices.Contains(s.Names, m.Name) || slices.Contains(s.Names, m.ID)
 }

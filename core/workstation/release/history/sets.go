@@ -7,9 +7,10 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// SetsFor returns the revisions whose sets to search for a machine's per-machine file when it installs v, the newest
-// set first. The first set with a file for the machine wins, so a machine never goes back to an older secret. m is nil
-// for a machine that does not exist yet.
+// SetsFor returns where to look for a machine's per-machine file when it installs v. The result has one revision for
+// each set (the files that were published together with one --each), the newest set first. The caller takes the first
+// file that it finds, so that a machine never goes back to an older secret. m is nil for a machine that does not exist
+// yet.
 func (r *Release) SetsFor(v *Revision, m *Machine) []*Revision {
 	sources := []*Revision{v}
 	if !r.HasRings {
@@ -30,8 +31,8 @@ func (r *Release) SetsFor(v *Revision, m *Machine) []*Revision {
 			sources = append(sources, other)
 		}
 	}
-	// Several versions can share a set. Put the good ones first so that they survive the deduplication, because only a
-	// good version retires earlier sets.
+	// Several versions can share a set, and only the first of them is kept below. Prefer a good one, because the caller
+	// treats older sets as obsolete only if a good version has replaced them.
 	good := slices.DeleteFunc(slices.Clone(sources), func(v *Revision) bool { return !IsGood(v) })
 	sources = append(good, sources...)
 	slices.SortStableFunc(sources, func(x, y *Revision) int { return cmp.Compare(y.Entries, x.Entries) })
@@ -43,7 +44,7 @@ func (r *Release) SetsFor(v *Revision, m *Machine) []*Revision {
 func (v *Revision) suppliesEntries(installing *Revision, has wire.MachineRelease) bool {
 	hasOwnEach := installing.Entries == installing.Number
 	switch {
-	case v.Entries == 0, v.Entries == installing.Entries: // v has no further set
+	case v.Entries == 0, v.Entries == installing.Entries: // v has no per-machine files, or the same ones
 		return false
 	case hasOwnEach && v.Entries < installing.Entries: // a new --each replaces all earlier secrets
 		return false
@@ -65,8 +66,8 @@ func (r *Release) OverridesEntries(source, v *Revision) bool {
 	case source.NewEntries:
 		return true
 	}
-	// If v is a rollback, it reuses an old set, so an earlier version can have newer files. Machines then keep the
-	// newer ones.
+	// A rollback reuses the per-machine files of the version that it returns to. A version that was published before
+	// the rollback can therefore have newer files, and machines keep those.
 	ownsSet := source.Entries == source.Number
 	return ownsSet && r.Rights.WasFull(source.EntriesBy) && source.suppliesEntries(v, wire.MachineRelease{})
 }
@@ -80,9 +81,13 @@ func (r *Release) OriginOf(set int64) int64 {
 	return set
 }
 
-// Retires reports whether v's --each makes an earlier set obsolete for a machine, which can be nil. It always does if v
-// selects the whole ring that the earlier set was published for. Otherwise, a machine that v selects may use the
-// earlier set until it has installed a newer file.
+// Retires reports whether machine m must stop using the earlier set with the number "set", because v was published with
+// a new --each. m can be nil.
+//
+// If v selects the whole ring that the earlier set was published for, that set is obsolete for every machine. Otherwise
+// it is obsolete only for a machine that v selects and that has already installed a newer file. A set that belongs to
+// no ring, because it came from --again --each or its revision was pruned, is obsolete for every machine that v
+// selects.
 func (r *Release) Retires(v *Revision, set int64, m *Machine) bool {
 	set = r.OriginOf(set)
 	if set >= v.Entries {
@@ -104,9 +109,9 @@ func (r *Release) coversRingOf(v, earlier *Revision) bool {
 	return v.Content != nil && earlier.Content != nil && r.reachesAll(v) && earlier.Selection().IsCoveredBy(v.Selection().Parts())
 }
 
-// OwnEntriesFrom returns the number of the oldest set in which a file named after the machine still counts. Once a
-// machine has installed a file from a good version, it never goes back to an older file of its own, even if it leaves
-// that version's ring.
+// OwnEntriesFrom returns the number of the oldest set from which the machine may still get a file that is named after
+// it, as opposed to one of its labels. Once a machine has installed a per-machine file from a good version, its older
+// files are obsolete and may be leaked secrets. It must not get them again, even if it leaves that version's ring.
 func (r *Release) OwnEntriesFrom(m *Machine) (number int64) {
 	if held := r.Revision(m.Installed(r.Name).Entry); held != nil && !held.NewEntries && IsGood(held) && r.CheckEntries(held) == nil {
 		number = held.Number

@@ -87,8 +87,8 @@ func decideState(f facts) (state string, vouched bool) {
 	return Unproven, false
 }
 
-// JudgePromotions gives a promotion the state of its version if that version is not good. A promotion that has ended by
-// itself keeps its state.
+// JudgePromotions copies a version's state to its promotions if the version is not good, so that a promotion cannot
+// spread a bad version. A promotion that has itself failed or been cancelled keeps that state.
 func (r *Release) JudgePromotions() {
 	for _, v := range r.Revisions {
 		if v.promotesBadVersion() && !v.HasEnded() {
@@ -134,12 +134,14 @@ func (r *Release) CheckUsable(v *Revision) error {
 	return nil
 }
 
-// IsAborted reports whether fleet release back has ended the version before it was good.
+// IsAborted reports whether fleet release back stopped the version's rollout and marked it as failed or cancelled.
 func (v *Revision) IsAborted() bool { return v.HasEnded() && v.Verdict != nil && v.Verdict.Doc.Aborted }
 
-// EachUnsettled yields the revisions whose batches fleet looks up at the plane: each ring's revisions down to its
-// second good version, and any older ones that are unproven or undecided. Stored verdicts are enough for the rest. The
-// caller may change a revision's state during the iteration.
+// EachUnsettled yields, newest first, the revisions whose batches fleet must look up at the plane. To save requests, it
+// skips a revision that was published with rings once two newer revisions of the same ring are good, because stored
+// verdicts are enough for such an old one. It never skips a revision that has a batch and is unproven or undecided.
+//
+// The caller may change the state of the revision that it was just given, and the new state then counts.
 func (r *Release) EachUnsettled(yield func(*Revision) bool) {
 	goodInRing := map[string]int{}
 	for _, v := range r.Revisions {

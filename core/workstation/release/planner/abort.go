@@ -42,7 +42,8 @@ func isRolledBack(r *history.Release, bad *history.Revision) bool {
 	return len(ToRollBack(r, Rollback{From: bad, For: ringOf(r, bad), Typed: withFrozen})) == 0
 }
 
-// coversRing reports whether a rollback selects every machine of the version being rolled back.
+// coversRing reports whether a rollback selects all the machines that the bad version was published for, apart from
+// those that ringOf excludes.
 func coversRing(r *history.Release, rollback Rollback) bool {
 	ring := history.Filter(r.MachinesOf(ringOf(r, rollback.From)), rollback.From.Selects)
 	selected, _ := rollback.For.Choose(ring) // ChooseRollback has parsed it
@@ -59,7 +60,7 @@ func canAbort(r *history.Release, rollback Rollback) bool {
 		return false
 	case bad.TakesBack != 0, bad.Aborts != 0: // the command repeats an unfinished rollback
 		return false
-	case history.IsGood(bad), bad.State == history.Undecided && mayHaveBeenGood: // machines would catch up with it, unless a later revision supersedes it
+	case history.IsGood(bad), bad.State == history.Undecided && mayHaveBeenGood: // later syncs would still install it, so a newer revision must supersede it
 		return false
 	case bad.HasEnded():
 		return true
@@ -69,8 +70,9 @@ func canAbort(r *history.Release, rollback Rollback) bool {
 	return coversRing(r, rollback)
 }
 
-// leavesGoodVersion reports whether --to names a version other than the one that some selected machine would have if
-// the bad version had never been published. Aborting is then not enough.
+// leavesGoodVersion reports whether --to asks for more than undoing the bad version. For example, v3 failed and the
+// machines would otherwise have v2, but the user asks for v1. Aborting v3 is then not enough, because the machines that
+// never started v3 need an order too.
 func leavesGoodVersion(r *history.Release, rollback Rollback) bool {
 	others := candidatesWithout(r, rollback.From)
 	return rollback.Exact && slices.ContainsFunc(r.MachinesOf(rollback.For), func(m *history.Machine) bool {

@@ -11,8 +11,9 @@ import (
 )
 
 // ChooseAgain returns the machines that fleet release sync --again selects. It returns an error unless each of them can
-// reinstall the version that it should have. If the depot has lost a machine's version, the machine is accepted only
-// with "newEntries" (--each), and gets the new file with its next version.
+// reinstall the version that it should have. A machine whose installed version the depot has lost cannot reinstall
+// anything. It is accepted only if "newEntries" is set (--each), and then gets its new per-machine file with the next
+// version.
 func ChooseAgain(r *history.Release, typed history.Selection, newEntries bool) (chosen []MachineState, _ error) {
 	if err := cmp.Or(r.RequireRings("--again"), r.CheckComplete()); err != nil {
 		return nil, err

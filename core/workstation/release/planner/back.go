@@ -96,8 +96,10 @@ func chooseRollback(r *history.Release, typed *history.Selection) (Rollback, err
 	return rollback, err
 }
 
-// ringOf returns the selection to use when rolling back a version or promotion. It excludes pilots that the rollback
-// must not affect: those on a later good version and, if a promotion failed, those that already had the version.
+// ringOf returns the machines to roll back when the user rolls back v, a version or promotion, without selecting any.
+// It starts from v's selection and, if v is good, those of the other good revisions with the same Mark. It then
+// excludes the machines that must keep what they have: those that should have a later version and, if v is a failed
+// promotion, the pilots that had the version before it.
 func ringOf(r *history.Release, v *history.Revision) history.Selection {
 	all := r.Candidates()
 	parts := v.Selection().Parts()
@@ -165,7 +167,7 @@ func narrowBack(r *history.Release, typed history.Selection) (from *history.Revi
 				WithSteps(remedy.Look("select machines that have the same version; to see them", "release", "ls", r.Name))
 		}
 		if from != nil && history.IsGood(from) && from.Mark() == leaves.Mark() {
-			continue // aborting a promotion would leave the version on its pilots
+			continue // prefer the good revision, because aborting only its promotion would leave the version on the pilots
 		}
 		from = leaves
 	}
@@ -209,7 +211,7 @@ func versionBefore(r *history.Release, from *history.Revision, machines []*histo
 		isSameVersion := inForce && v.Version == from.Version
 		return !isEarlierGood || !concerns(v) || takenBack || isSameVersion
 	})
-	if isHeld := func(v *history.Revision) bool { return v.Held != nil }; isHeld(from) { // also skip the earlier versions of a removed key
+	if isHeld := func(v *history.Revision) bool { return v.Held != nil }; isHeld(from) { // its author's earlier versions are probably held too, so prefer others
 		if trusted := slices.DeleteFunc(slices.Clone(earlier), isHeld); len(trusted) > 0 {
 			earlier = trusted
 		}

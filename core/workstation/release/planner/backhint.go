@@ -45,9 +45,12 @@ func hintBack(r *history.Release, v *history.Revision) *BackHint {
 	return &BackHint{From: v.Version, To: rollback.To.Version, Machines: history.NamesOf(machines), Args: args}
 }
 
-// withoutKeepers excludes from a ring the machines that run a version later than v that the depot has lost, because
-// they need a different rollback. Machines whose lost version was itself a rollback stay selected. It excludes by ID,
-// so that a reinstalled machine with the same name is rolled back instead of getting v.
+// withoutKeepers removes from a selection the machines that run a lost version newer than v (see keepsLost), because
+// they need a different rollback than v's machines. A machine stays selected if its lost version was itself a rollback
+// of v.
+//
+// It excludes machines by ID rather than by name. If one of them is later reinstalled under the same name, the rollback
+// then covers the new machine, which would otherwise get v.
 func withoutKeepers(r *history.Release, ring history.Selection, v *history.Revision) history.Selection {
 	machines, _ := ring.Choose(r.Machines) // SetBody has parsed each part
 	var keepers []string
@@ -98,9 +101,10 @@ func blamesTarget(r *history.Release, machines []*history.Machine) (fails bool) 
 	return fails
 }
 
-// checkOneSuspect returns an error if it is unclear which version a rollback without a selection means. It normally
-// means the last change, "last". That is a guess if pilots have a later version, or if another version fails its health
-// check while "last" does not.
+// checkOneSuspect returns an error if it is unclear which version the user wants to roll back with fleet release back
+// and no selection. Normally that is "last", the most recent version or promotion. But the user may mean another
+// version if some machines should have a newer one than "last", or if another version fails its health check while
+// "last" does not.
 func checkOneSuspect(r *history.Release, last *history.Revision) error {
 	if !history.IsGood(last) || r.CheckNotHeld(last) != nil {
 		return nil

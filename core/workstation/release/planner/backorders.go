@@ -29,8 +29,9 @@ func (rollback Rollback) Method(r *history.Release) Method {
 	return Aborts
 }
 
-// EndsVersion returns the verdict that marks the bad version as aborted, and reports whether to store it. It must not
-// be stored if the rollout continues on machines that the rollback does not select.
+// EndsVersion returns the verdict that marks the bad version as aborted, and reports whether to store it. The verdict
+// applies to all of the version's machines. It must therefore not be stored while the rollout continues on machines
+// that the rollback does not select.
 func (rollback Rollback) EndsVersion(r *history.Release) (history.VerdictDoc, bool) {
 	verdict := history.VerdictDoc{State: history.Cancelled, Aborted: true}
 	if rollback.From.State == history.Failed {
@@ -40,7 +41,7 @@ func (rollback Rollback) EndsVersion(r *history.Release) (history.VerdictDoc, bo
 }
 
 // LimitedTo narrows an aborting rollback to the machines that need an order. They come from ToRollBack, and there must
-// be at least one.
+// be at least one. If they are too many to list by name, the rollback keeps its whole selection.
 func (rollback Rollback) LimitedTo(r *history.Release, machines []*history.Machine) Rollback {
 	if coversRing(r, rollback) {
 		rollback.aborts = rollback.From.Number
@@ -48,21 +49,23 @@ func (rollback Rollback) LimitedTo(r *history.Release, machines []*history.Machi
 	sparesSome := len(machines) < len(r.MachinesOf(rollback.For))
 	if sparesSome && len(machines) <= wire.MaxAboutNames {
 		rollback.For = rollback.For.LimitedTo(machines)
-		if own, err := versionBefore(r, rollback.From, machines); err == nil && !rollback.Exact { // the spared machines may have an earlier version
+		if own, err := versionBefore(r, rollback.From, machines); err == nil && !rollback.Exact { // without the spared machines, the previous version may be a different one
 			rollback.To = own
 		}
 	}
 	return rollback
 }
 
-// Body returns the body of the rollback's revision: the earlier version's work, for the rollback's machines.
+// Body returns the body for the rollback's new revision: a copy of the earlier version's command and files, with the
+// rollback's selection.
 func (rollback Rollback) Body() *history.Body {
 	work := *rollback.To.Content
 	work.Machines = rollback.For
 	return &work
 }
 
-// Complete fills in v, a new revision that was created from Body, as the rollback. It returns the orders to send.
+// Complete turns v, a new revision that was created from Body, into the rollback. v reuses the earlier version's files
+// and keeps its author, and records which version it undoes. Complete returns the orders to send.
 func (rollback Rollback) Complete(r *history.Release, v *history.Revision) *Delivery {
 	from, previous := rollback.From, rollback.To
 	v.Rollback = true

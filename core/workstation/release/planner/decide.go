@@ -114,7 +114,7 @@ func (p *Planner) Decide(m *history.Machine) (decisions []Decision) {
 		}
 	}
 	cancelOutdated(m)
-	if len(cancelled) > 0 { // without those orders, an earlier one could run, so check again for old secrets
+	if len(cancelled) > 0 { // an order for an earlier version could now run, and may carry an outdated secret
 		cancelOutdated(m.WithOutdated(func(o wire.OrderRecord) bool { return cancelled[o.ID] }))
 	}
 	if p.mustForget(m) {
@@ -146,9 +146,9 @@ func (p *Planner) ordersFor(m MachineState) (orders []Decision) {
 	return orders
 }
 
-// outdatedHotfix returns the hotfix that a frozen machine needs a new order for, because fleet cancelled the first one
-// as outdated, or nil. The plane must not be able to override a freeze, so the signed version has to list the machine
-// too.
+// outdatedHotfix returns the hotfix that a frozen machine needs a new order for, because fleet cancelled its previous
+// order as outdated. It returns nil if there is none. The plane's record of the old order is not enough, because the
+// plane could then override a freeze. The signed revision must also list the machine in Overrides.
 func (p *Planner) outdatedHotfix(m MachineState) *history.Revision {
 	o := m.OrderFor(m.Latest)
 	if !m.frozen || !releasestate.IsOutdated(o) {
@@ -164,9 +164,9 @@ func (p *Planner) outdatedHotfix(m MachineState) *history.Revision {
 	return nil
 }
 
-// keptMeanwhile returns the installed version of a machine whose update is waiting, either for a window or because the
-// new version is unhealthy. A repair, such as a new secret, then reinstalls that version instead of waiting too. It
-// returns nil if no update is waiting, or if the installed version cannot be installed again.
+// keptMeanwhile returns the version that a machine keeps while its update is delayed, either by a window or because the
+// new version is unhealthy. An urgent repair, such as a new secret, can then reinstall that version instead of waiting
+// for the update. It returns nil if no update is delayed, or if the installed version cannot be installed again.
 func (p *Planner) keptMeanwhile(m MachineState) *history.Revision {
 	isBehind := m.Target != nil && m.Target.Content != nil && m.Has.Number < m.Target.Mark().Number
 	if !isBehind || !m.Report.Rings {

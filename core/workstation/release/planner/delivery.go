@@ -61,9 +61,11 @@ func newRound(v *history.Revision, machines []*history.Machine, live *wire.Batch
 	return d
 }
 
-// newNotice returns a batch that installs nothing, for machines that already have the version with this mark. It tells
-// them to restart the health check, or to leave the release. The placeholder command runs only in the latter case, or
-// if the plane lied about the machine's version.
+// newNotice returns a batch that installs nothing. Its orders tell machines to restart the health check of the version
+// with this mark or, if the mark has no version name, to leave the release.
+//
+// Every order needs a command, so "command" is a placeholder. A machine runs it when it leaves the release. For a
+// health check, it runs only if the plane lied and the machine does not have that version.
 func newNotice(mark wire.ReleaseMark, author, command string, machines []*history.Machine, now time.Time) *Delivery {
 	v := &history.Revision{Signer: author, Content: &history.Body{Work: orderspec.Work{Argv: []wire.Exact{wire.Exact(command)}, InTurn: true, Release: &mark}}}
 	v.Header = history.Header{Release: mark.Name, Number: mark.Number}

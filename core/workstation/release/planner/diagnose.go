@@ -51,8 +51,8 @@ func Diagnose(r *history.Release, sets Sets, sum *Summary) {
 	}
 }
 
-// missesCopy reports whether a machine got a different per-machine file after a change of name or label, but its agent
-// is too old to reinstall the current version with it.
+// missesCopy reports whether a machine needs a different per-machine file after a change of name or label, but cannot
+// get it because its agent is too old to reinstall the current version.
 func missesCopy(r *history.Release, m MachineState) bool {
 	isCopy := func(v *history.Revision) bool {
 		return v.CopiedFrom != 0 && v.Number > m.Has.Number && v.Selects(m.Machine)

@@ -1,6 +1,10 @@
 // Package planner decides which orders each machine needs for a release. Its input is a history.Release, which includes
 // the machines with their signed labels and open orders. It does no I/O, and reads per-machine files through the Sets
-// interface. Package history defines the terms; in particular, an entry is a per-machine file.
+// interface.
+//
+// Package history defines the terms. In short, a version is what machines install, such as app=v2, and a revision is
+// one signed change to the release, such as publishing, promoting or rolling back to that version. An entry is a
+// per-machine file, and a set is the per-machine files that were published together with one --each.
 //
 // # Invariant (R53)
 //

@@ -47,8 +47,8 @@ func PatchBases(covered []string, machines []Holding) []string {
 	return bases[:min(len(bases), maxBases)]
 }
 
-// SortPatches puts the patch from bases[0] first, because agents from 4327fdef try only the first patch. A patch with
-// no base works on every machine but is the largest, so it comes last.
+// SortPatches puts the patch from bases[0] first, because older agents try only the first patch. A patch with no base
+// works on every machine but is the largest, so it comes last.
 func SortPatches(patches []*depot.KeptPatch, bases []string) {
 	rank := func(p *depot.KeptPatch) int {
 		switch {

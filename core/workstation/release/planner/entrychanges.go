@@ -19,11 +19,12 @@ import (
 // EntryChanges collects the names of the per-machine files that a command would change, for its preview.
 type EntryChanges struct {
 	Changed  []string
-	Returned []string // the changed files that revert to the content of an older set
+	Returned []string // the changed files that would get back an earlier value
 }
 
-// Compare records a per-machine file as changed if "next" differs from "present", and also as returned if an older set
-// had the same content. A machine's first file is not a change, and unreadable sets are ignored.
+// Compare adds a per-machine file to c.Changed if its new content, "next", differs from "present". It also adds the
+// file to c.Returned if an earlier --each had the same content, which may be a leaked secret. A machine's first file is
+// not a change, and earlier files that cannot be read are ignored.
 func (c *EntryChanges) Compare(r *history.Release, sets Sets, present, next NamedEntry) {
 	if present.Name == "" || next.Name == "" || orderspec.SameEntry(present.Archive, next.Archive) || slices.Contains(c.Changed, next.Name) {
 		return
@@ -136,7 +137,8 @@ func CheckOnlyAdds(r *history.Release, sets Sets, v *history.Revision, differing
 		)
 }
 
-// SetsToExtend returns the versions to whose sets fleet release sync --each adds its new files, the latest first.
+// SetsToExtend returns the versions that fleet release sync --each adds its new per-machine files to: the latest
+// version, and the others that machines can still get. It omits versions that have no per-machine files.
 func SetsToExtend(r *history.Release) ([]*history.Revision, error) {
 	if err := cmp.Or(r.CheckComplete(), r.CheckExists()); err != nil {
 		return nil, err
@@ -157,8 +159,9 @@ func SetsToExtend(r *history.Release) ([]*history.Revision, error) {
 	return versions, r.CheckNotHeld(versions[0])
 }
 
-// NextVersionsOfJobs returns placeholders for the next version that a job might publish without --each, one for each
-// set that it could inherit. A member uses them to encrypt the copies that the job will need.
+// NextVersionsOfJobs returns stand-ins for the version that a job may publish next. Without --each, that version
+// inherits the per-machine files of the latest version or of the latest good one, so there are up to two. A job cannot
+// encrypt those files for machines, so a member uses the stand-ins to do that in advance.
 func NextVersionsOfJobs(r *history.Release) (next []*history.Revision) {
 	for _, before := range slices.Compact([]*history.Revision{r.Versions()[0], r.LastGood()}) {
 		if before != nil && before.Entries != 0 && r.CheckEntries(before) == nil {

@@ -11,15 +11,17 @@ import (
 	"fleet.example/fleet/core/workstation/release/history"
 )
 
-// Query asks a set for the per-machine file with this name or, if there is none, for one named after one of these
-// labels. Either field can be empty.
+// Query says which per-machine file to look for among the files that were published together with one --each (a "set").
+// The file called Name is preferred. Otherwise a file that is named after one of Labels matches, such as site=north.
+// Either field can be empty.
 type Query struct {
 	Name   string
 	Labels map[string]string
 }
 
-// TakeEntry is the callback with which FindEntry looks in one set. It remembers the last file that it found, and
-// returns an error with orderspec.CodeNoEntry if the set has no matching file.
+// TakeEntry is the callback with which FindEntry looks for a per-machine file in the set of the revision "source". It
+// must return an error with orderspec.CodeNoEntry if no file matches. FindEntry does not return the file itself, so the
+// callback must remember the last one that it found.
 type TakeEntry func(source *history.Revision, q Query) error
 
 // setUse says how the search for a machine's per-machine file treats one set.
@@ -34,7 +36,7 @@ const (
 	stopAtHeldSet                // the machine gets no order
 )
 
-// entrySearch finds the per-machine file for one name, when a given version is installed.
+// entrySearch holds the arguments of one FindEntry call.
 type entrySearch struct {
 	r          *history.Release
 	installing *history.Revision
@@ -44,7 +46,8 @@ type entrySearch struct {
 	take       TakeEntry
 }
 
-// use decides how the search treats the set of one revision in s.sources.
+// use decides whether the search may take a per-machine file from the set of "source", which is one of s.sources, and
+// if not, whether it continues with older sets.
 func (s entrySearch) use(source *history.Revision) setUse {
 	r, m := s.r, s.m
 	isFallback := source.Entries < s.installing.Entries
@@ -58,7 +61,7 @@ func (s entrySearch) use(source *history.Revision) setUse {
 		return skipSet
 	case m != nil && !r.Rights.Reaches(source.EntriesBy, m.AudienceKey): // a key with --on must not bring files to other machines
 		return skipOutOfReach
-	case isOver && source.NewEntries && source.CopiedFrom == 0 && source.Content != nil: // it has replaced a secret that may have leaked
+	case isOver && source.NewEntries && source.CopiedFrom == 0 && source.Content != nil: // this set replaced a secret that may have leaked, so the older sets are not safe
 		return endSearch
 	case isOver:
 		return skipSet
@@ -82,8 +85,9 @@ func (s entrySearch) isRetired(source *history.Revision) bool {
 	})
 }
 
-// keepsOwn reports whether a rollback may send a machine its file from a retired set. It may if that is the file that
-// the machine still has.
+// keepsOwn reports whether a rollback may give the machine its per-machine file from the set of "source", even if a
+// later --each has replaced that set. It may if the machine's current file came from that set, because the machine then
+// gets no older secret than it has.
 func (s entrySearch) keepsOwn(source *history.Revision) bool {
 	return s.m != nil && s.installing.IsRollback() && s.m.Installed(s.r.Name).Entry == source.Entries
 }
@@ -105,7 +109,7 @@ func FindEntry(r *history.Release, v *history.Revision, name string, m *history.
 	s := entrySearch{r, v, name, m, r.SetsFor(v, m), take}
 	for i, source := range s.sources {
 		if m != nil && source.NewEntries && source.Content != nil && source.Selects(m) {
-			number = max(number, source.Entries) // otherwise every later sync would think that the machine still needs this set
+			number = max(number, source.Entries) // even if the file comes from an older set, or every sync would send it again
 		}
 		switch s.use(source) {
 		case skipSet:
@@ -144,9 +148,10 @@ func againWithEach(text string, r *history.Release, machine string) remedy.Step 
 	return remedy.Fix(text, "release", "sync", r.Name, "--again", machine, "--each", "DIR").WithPlaceholder()
 }
 
-// preferLaterEntry is called after a file was found in sources[0], a set of copies. Such a set has a new number but old
-// content, so it looks for a file that is newer than the original, such as one from a version that was promoted after
-// the machine was relabeled. The order keeps the copy's number, because the machine refuses a lower one.
+// preferLaterEntry is called after a file was found in sources[0], a set that was copied for a renamed or relabeled
+// machine (see Planner.Copies). Such a set has a new number but old content, so a set with a lower number can hold a
+// newer secret. preferLaterEntry looks for a file that was published after the original, and takes that one instead.
+// The order keeps the copy's number, because the machine refuses a lower one.
 func (s entrySearch) preferLaterEntry(sources []*history.Revision) error {
 	for _, source := range sources[1:] {
 		isLater := s.r.OriginOf(source.Entries) > sources[0].CopiedFrom
@@ -160,9 +165,10 @@ func (s entrySearch) preferLaterEntry(sources []*history.Revision) error {
 	return nil
 }
 
-// preferOwnEntry is called after a file was found in a set from --again --each. A file named after the machine takes
-// precedence over one named after a label, even a newer one, so it looks for such a file back to the latest version's
-// own set.
+// preferOwnEntry is called after a file was found in sources[0], a set that replaced per-machine files without a new
+// version. That file may be named after a label, but a file named after the machine takes precedence even if it is
+// older. preferOwnEntry therefore looks for such a file, and stops after the first set that was published with a
+// version.
 func (s entrySearch) preferOwnEntry(sources []*history.Revision) error {
 	for _, source := range sources {
 		if s.use(source) == readSet {
@@ -178,8 +184,8 @@ func (s entrySearch) preferOwnEntry(sources []*history.Revision) error {
 	return nil
 }
 
-// CheckEntryNumber returns an error if a machine would refuse the set number from FindEntry, because it already has a
-// newer file. m can be nil.
+// CheckEntryNumber returns an error if "number", the result of FindEntry, is lower than the set number of the
+// per-machine file that the machine already has. The machine would refuse such an order. m can be nil.
 func CheckEntryNumber(r *history.Release, m *history.Machine, number int64) error {
 	if m == nil || number >= entryOn(r, m) {
 		return nil

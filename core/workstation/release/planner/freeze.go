@@ -48,8 +48,9 @@ func (d *Delivery) DropFrozen(r *history.Release) (frozen []*history.Machine) {
 	return frozen
 }
 
-// RecordFrozen records in a new revision which frozen machines it skipped, given as the result of DropFrozen, and which
-// it overrides. It returns an error if all its machines were skipped, because the version could then never become good.
+// RecordFrozen notes in a new revision which frozen machines get no order (Deferred), and which get one despite their
+// freeze (Overrides). "frozen" is the result of DropFrozen. It returns an error if every machine was skipped, because
+// the version could then never become good.
 func (d *Delivery) RecordFrozen(r *history.Release, frozen []*history.Machine) error {
 	v := d.Version
 	if len(d.Machines) == 0 && len(frozen) > 0 && v.HasBatch() {
@@ -186,8 +187,9 @@ func (s MachineState) ShownState() string {
 	return s.WhileFrozen(s.Has)
 }
 
-// isLeftBy reports whether a rollback counts as taking back rollback.From. It does not if all its machines are frozen
-// at other versions, because they never ran that version.
+// isLeftBy reports whether to record rollback.From as taken back (see history.MemberFields.TakesBack). It returns false
+// if all of the rollback's machines are frozen at other versions. They are not running rollback.From, so the rollback
+// says nothing against it.
 func isLeftBy(r *history.Release, rollback Rollback) bool {
 	machines := r.MachinesOf(rollback.For)
 	skipped := history.Filter(machines, func(m *history.Machine) bool {

@@ -75,9 +75,9 @@ func (p *Planner) inherits(m *history.Machine, v *history.Revision) bool {
 	return slices.Contains(p.replaced[m.Name], v.Mark().Number) || slices.ContainsFunc(p.Reinstalled[m.ID], ranVersion)
 }
 
-// isHeldInVain reports whether the plane is holding an order because its version is unhealthy, although a new order
-// would be exempt (see inherits). That happens if the order was signed before the machine was confirmed, or by an older
-// fleet.
+// isHeldInVain reports whether the plane is holding an order because its version is unhealthy, although the machine is
+// exempt as a replacement (see inherits). The order lacks that exemption if it was signed before the machine was
+// confirmed, or by an older fleet. A sync then replaces the order.
 func (p *Planner) isHeldInVain(m *history.Machine, o wire.OrderRecord) bool {
 	if !slices.Contains(o.WaitsFor, wire.OrderWaitsHealth) || (o.Basis != nil && o.Basis.Inherited) {
 		return false

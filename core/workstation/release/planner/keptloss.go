@@ -91,7 +91,8 @@ func hasLostEntry(r *history.Release, m MachineState) bool {
 	}) == nil
 }
 
-// mayLackPromotion reports whether a lost promotion can explain why a machine has a later version than it should have.
+// mayLackPromotion reports whether the depot may have lost a promotion to this machine. The sign is that the machine
+// runs a newer version than it should have, and that a member accepted the loss of revisions from after that version.
 func mayLackPromotion(r *history.Release, m MachineState) bool {
 	v := r.Revision(m.Has.Number)
 	if v == nil || m.Target == nil || v.Number <= m.Target.Mark().Number {
@@ -107,8 +108,9 @@ func lostVersionOf(r *history.Release, m *history.Machine) *history.Revision {
 	return &history.Revision{VersionDoc: history.VersionDoc{Header: history.Header{Release: r.Name, Number: has.Number}, Version: phrase.Clean(has.Version)}}
 }
 
-// hasLostBack reports whether a machine appears to have been rolled back from its target by a rollback that the depot
-// has lost: its lost version has the name of an earlier good version. "target" can be nil.
+// hasLostBack reports whether the machine was probably rolled back from "target" by a rollback that the depot has since
+// lost. The sign is that the machine runs a lost revision that is newer than "target", but has the name of an earlier
+// good version. "target" can be nil.
 func hasLostBack(r *history.Release, m *history.Machine, target *history.Revision) bool {
 	name := m.Installed(r.Name).Version
 	if target == nil || target.TakesBack != 0 || target.Version == name || !keepsLost(r, m, target) {
@@ -172,8 +174,10 @@ func hintBackFromLost(r *history.Release, machines ...*history.Machine) *BackHin
 	return back
 }
 
-// checkLatestNotLost returns an error if a rollback without a selection is ambiguous because of a lost version: the
-// user may mean that version, or the rollback would replace it on a machine. Repeating a lost rollback is allowed.
+// checkLatestNotLost returns an error if fleet release back without a selection is ambiguous, because a machine runs a
+// version that the depot has lost. Either the lost version is the newest, so the user may mean to roll back that one,
+// or the rollback would overwrite it. A machine is no obstacle if its lost version has the name that the rollback
+// returns to, as when the user repeats a lost rollback.
 func checkLatestNotLost(r *history.Release, rollback Rollback) error {
 	all := r.Candidates()
 	returning, _ := rollback.For.Choose(r.Machines) // SetBody has parsed each part

@@ -9,15 +9,15 @@ import (
 	"fleet.example/fleet/core/workstation/release/history"
 )
 
-// memberships returns the versions that decide which machines belong to the release; a machine that none of them
-// selects must leave. It returns nil, so that no machine leaves, unless the team has rings and the release is complete
-// and readable.
+// memberships returns the versions that decide which machines belong to the release. A machine that none of them
+// selects must leave it. If fleet cannot be sure of those versions, because the release has a gap or is unreadable, it
+// returns nil, and no machine leaves. The same applies to a team that is not upgraded.
 func memberships(r *history.Release) history.Candidates {
 	if !r.HasRings || !r.IsComplete() || checkReadable(r.Candidates()) != nil {
 		return nil
 	}
 	if floor := r.Revision(r.Floor()); floor != nil && (!history.IsGood(floor) || r.TrustOf(floor.Signer) != history.Full) {
-		return r.Versions() // only a member takes machines out of a release
+		return r.Versions() // ignore the floor, because only a current member's good revision may remove machines
 	}
 	return r.Candidates()
 }

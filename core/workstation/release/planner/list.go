@@ -259,7 +259,7 @@ func addRings(r *history.Release, sum *Summary) (problem error) {
 func (p *Planner) remedyFor(m MachineState) string {
 	r := p.r
 	decisions := p.Decide(m.Machine)
-	getsOrder := len(decisions) > 0 && decisions[0].Version != nil // Summary.Outdated has the machines that first lose an order
+	getsOrder := len(decisions) > 0 && decisions[0].Version != nil // a machine whose order must be cancelled first is in Summary.Outdated
 	switch {
 	case !getsOrder && (releasestate.IsOpen(m.Order) || m.ShownState() == releasestate.Frozen):
 		return ""

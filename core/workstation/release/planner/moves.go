@@ -30,7 +30,8 @@ func (m Move) isRename(machine *history.Machine) bool {
 	return m.Left != "" && (!orderspec.IsLabelEntry(m.Left) || machine.HasLabel(m.Left))
 }
 
-// FindMoves returns the machines of a request that have moved, by ID.
+// FindMoves returns, by ID, the request's machines that no longer have the name or label for which they got their
+// per-machine file.
 func FindMoves(r *history.Release, req Request, sets Sets) (map[string]Move, error) {
 	moves := map[string]Move{}
 	if !r.HasRings || !r.IsComplete() {
@@ -53,8 +54,9 @@ func FindMoves(r *history.Release, req Request, sets Sets) (map[string]Move, err
 	return moves, err
 }
 
-// findMove detects whether a machine has moved, and finds its new per-machine file. "unfrozen" is the machine's
-// assignment ignoring any freeze, because even a frozen machine must get the latest file.
+// findMove detects whether a machine was renamed or relabeled since it got its per-machine file, and finds the file
+// that it needs now. "unfrozen" is the machine's assignment ignoring any freeze, because even a frozen machine must get
+// the latest file.
 func findMove(r *history.Release, sets Sets, m MachineState, unfrozen history.Assignment) (move Move, err error) {
 	var next []*history.Revision
 	if unfrozen.Latest.State == history.Unproven {
@@ -118,7 +120,7 @@ func formerEntry(r *history.Release, sets Sets, v *history.Revision, m *history.
 			return "", err
 		}
 		isCurrent := false
-		isPending := replaces && source.Entries > has.Entry // an order can have this set's number with the file from an earlier set
+		isPending := replaces && source.Entries > has.Entry // not installed yet, so a matching file in this set will replace the old one
 		for name := range entries {
 			mayHave := !isNew || orderspec.IsLabelEntry(name) // saves trying each name for each new machine
 			if mayHave && isSealed(name) {
@@ -156,9 +158,10 @@ type Replacement struct {
 	CopiedFrom int64 // see history.MemberFields
 }
 
-// Copies returns the revisions that give moved machines their new per-machine files. Those files are already in the
-// depot, but are copied into a new set. A machine refuses files from an older set, and reports only the set's number,
-// so each move needs a new number.
+// Copies returns the revisions to store so that renamed or relabeled machines get the per-machine files for their new
+// names or labels. The depot already has those files, but they must be copied into a new set. A machine reports only
+// the number of its file's set, and refuses a lower number. Without a new number, fleet could not tell whether the
+// machine has switched files.
 func (p *Planner) Copies() (copies []Replacement) {
 	r := p.r
 	for _, m := range r.Machines {
@@ -177,12 +180,14 @@ func (p *Planner) Copies() (copies []Replacement) {
 	return copies
 }
 
-// Body returns the body of the replacement's revision. Its command is only a placeholder.
+// Body returns the body for the new revision that stores these files. Such a revision runs nothing, but every body
+// needs a command, so it gets a placeholder.
 func (c Replacement) Body() *history.Body {
 	return &history.Body{Work: orderspec.Work{Argv: []wire.Exact{"true"}}, Machines: c.Machines}
 }
 
-// Complete fills in v, a new revision that was created from Body, as the replacement.
+// Complete turns v, a new revision that was created from Body, into one that only changes per-machine files. The files
+// form a new set with v's number. v is good immediately, because it has no batch whose results could prove it.
 func (c Replacement) Complete(r *history.Release, v *history.Revision) {
 	v.NewEntries = true
 	v.CopiedFrom = c.CopiedFrom
@@ -194,9 +199,11 @@ func (c Replacement) Complete(r *history.Release, v *history.Revision) {
 	}
 }
 
-// Replace returns the replacement for fleet release sync --again --each. A file named after a label also applies to
-// machines that get the label later, but not to unselected machines that have it now. "partial" lists the labels for
-// which some machines therefore keep the old file.
+// Replace returns the new per-machine files that fleet release sync --again --each stores for these machines.
+//
+// A file named after a label, such as site=north, also goes to machines that get the label later. It does not go to
+// machines that have the label now but that the user did not select. "partial" lists the labels for which such machines
+// keep the old file.
 func Replace(r *history.Release, machines []MachineState, archives map[string][]byte) (c Replacement, partial []string) {
 	c = Replacement{Like: machines[0].Target, Archives: archives}
 	for _, m := range machines {

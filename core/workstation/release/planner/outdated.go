@@ -49,9 +49,10 @@ func (p *Planner) whyOutdated(m *history.Machine, o wire.OrderRecord) Reason {
 	return ""
 }
 
-// countsAsOutdated reports whether a sync should replace a cancelled or refused order as if its code were
-// wire.OrderOutdated. That covers an order without a basis when the freeze label changes, and one that never ran and
-// whose version has a new author.
+// countsAsOutdated reports whether a sync should send a new order in place of one that was cancelled or refused,
+// although its code is not wire.OrderOutdated. There are two cases. The command changes the fleet.freeze label, and the
+// cancelled order has no basis that would show whether a freeze caused it. Or the version has a new author, so the
+// removal of the old author's key may be why the order never ran.
 func (p *Planner) countsAsOutdated(o wire.OrderRecord) bool {
 	lacksReason := o.State == wire.OrderCancelled && o.Code == "" && o.Basis == nil
 	neverRan := o.State == wire.OrderRefused || o.State == wire.OrderCancelled
@@ -160,8 +161,9 @@ func (p *Planner) isDisputed(m *history.Machine) bool {
 	})
 }
 
-// disputesHold reports whether the plane may be holding an order for a change that this workstation has not seen. A new
-// order would then be held again, or would undo that change.
+// disputesHold reports whether the plane may be holding a machine's order because of a new name or label that this
+// workstation has not received yet. Replacing the order would not help: the plane would hold the new one too, or it
+// would undo a colleague's change.
 func (p *Planner) disputesHold(m, atPlane *history.Machine) bool {
 	inherited := releasestate.FrozenAtPrefix + p.r.Name
 	return atPlane.Name != m.Name || atPlane.Labels[inherited] != m.Labels[inherited] || p.all.Assign(atPlane) != p.all.Assign(m)

@@ -142,8 +142,8 @@ func judgePilots(r *history.Release, v *history.Revision) (warnings []string, _ 
 		)
 }
 
-// checkNotOvertaken explains a promotion that would create no orders. It returns an error if one of the newly selected
-// machines should have a later version instead.
+// checkNotOvertaken is called for a promotion that would create no orders. It returns an error if the reason is that a
+// newly selected machine should have a later version, because the promotion would then never reach that machine.
 func checkNotOvertaken(r *history.Release, v *history.Revision, machines []*history.Machine) error {
 	all := r.Candidates()
 	for _, m := range machines {
@@ -182,8 +182,8 @@ type PromoteOptions struct {
 	WithEach bool
 }
 
-// Body returns the body of the promotion's revision: the version's work, with the promotion's machines, timing and
-// pacing.
+// Body returns the body for the promotion's new revision: the promoted version's command and files, with the
+// promotion's selection, timing and pacing.
 func (p Promotion) Body(r *history.Release, opts PromoteOptions) (*history.Body, error) {
 	d := NewDelivery(p.Version, nil)
 	d.RenewExpiry(r.Rights.Now)
@@ -197,7 +197,8 @@ func (p Promotion) Body(r *history.Release, opts PromoteOptions) (*history.Body,
 	return work, err
 }
 
-// Complete fills in v, a new revision that was created from Body, as the promotion. It returns the orders to send.
+// Complete turns v, a new revision that was created from Body, into the promotion, by linking it to the promoted
+// version and that version's files. It returns the orders to send.
 func (p Promotion) Complete(r *history.Release, v *history.Revision, opts PromoteOptions) *Delivery {
 	v.Base = p.Version
 	v.Promotes = p.Version.Number

@@ -15,7 +15,7 @@ import (
 	"fleet.example/fleet/core/workstation/release/history"
 )
 
-// Publication holds the arguments of fleet run --release, apart from the work to run.
+// Publication holds the arguments of fleet run --release, apart from the command and files.
 type Publication struct {
 	Version   string
 	Machines  history.Selection
@@ -61,8 +61,9 @@ func takenBackBy(r *history.Release, version string) string {
 	return ""
 }
 
-// findPublication is like LastNamed. But if a rollback has restored the version on only some machines, it returns the
-// publication that the other machines still have.
+// findPublication returns the revision that published the version with this name, normally the latest one. The
+// exception is a rollback that aborted a rollout, which publishes the name again for only a few machines.
+// findPublication then returns the original revision, if other machines still have it.
 func findPublication(r *history.Release, name string) *history.Revision {
 	last := r.LastNamed(name)
 	if last == nil || last.Aborts == 0 {
@@ -107,7 +108,8 @@ func (draft Publication) Repeated(r *history.Release, work *history.Body) (*hist
 	return earlier, nil
 }
 
-// Complete fills in v, a new revision with the draft's work, as a version. It returns the orders to send.
+// Complete turns v, a new revision with the draft's command, into a version. It records where the version's files and
+// per-machine files are stored, and which gaps it accepts. It returns the orders to send.
 func (draft Publication) Complete(r *history.Release, v *history.Revision, machines []*history.Machine) (d *Delivery, err error) {
 	work := v.Content.Work
 	v.Only = draft.Only && r.HasRings
@@ -195,8 +197,8 @@ func (draft Publication) repeats(r *history.Release, v *history.Revision) bool {
 	return !v.Rings || ((v.Only || !draft.Only) && bytes.Equal(v.Scope, draft.Scope))
 }
 
-// checkSame returns an error unless a draft has the same work as v, the existing version with its name. Only the window
-// may differ, and only if the draft selects other machines.
+// checkSame returns an error unless a draft has the same command, files and options as v, the existing version with its
+// name. Only the window may differ, and only if the draft selects other machines.
 func (draft Publication) checkSame(v *history.Revision, work *history.Body) error {
 	digest, err := work.Digest(v)
 	same := bytes.Equal(digest, v.Digest)

@@ -25,7 +25,9 @@ type MachineState struct {
 	frozen bool
 }
 
-// Survey returns the state of each machine that the release selects. The release must have a version.
+// Survey returns the state of the machines that the release selects. It can omit a machine that has nothing installed
+// and nothing to install, because every version that selects it has failed or was cancelled. The release must have a
+// version.
 func Survey(r *history.Release) (machines []MachineState, _ error) {
 	all := r.Candidates()
 	if err := checkReadable(all); err != nil {

@@ -81,7 +81,7 @@ func (p *Planner) Sync() (plan SyncPlan, _ error) {
 				leaving[number] = append(leaving[number], m)
 			case d.batch().kind == repairBatch && !m.Report.Rings:
 				plan.miss(m, tooold.Agent(m.DisplayName(), "for --again"))
-			case d.batch().kind == repairBatch && p.Moves[m.ID].isStranded(): // the set of an earlier version may have a retired per-machine file
+			case d.batch().kind == repairBatch && p.Moves[m.ID].isStranded(): // it has no current file, and a repair could send it an obsolete one
 				plan.miss(m, errNoCurrentEntry(r, m.DisplayName()))
 			default:
 				batches[d.batch()] = append(batches[d.batch()], m)
@@ -179,8 +179,9 @@ func (key batchKey) delivery(machines []*history.Machine, now time.Time) *Delive
 	return d
 }
 
-// TakesWindow reports whether the --window of a sync with --again applies to a batch. If the sync also repairs
-// machines, a window chosen for that urgent repair must not speed up the rollout of an unproven version.
+// TakesWindow reports whether the --window of a sync applies to one of its batches. The flag is used only with --again,
+// and then applies to every batch, with one exception. If the sync also repairs machines, orders that continue the
+// rollout of an unproven version keep their own window, because the user chose --window for the repair.
 func (plan SyncPlan) TakesWindow(d *Delivery) bool {
 	repairs := slices.ContainsFunc(plan.Deliveries, func(d *Delivery) bool { return d.Repeats })
 	return d.again != nil && (!repairs || d.Continues == nil)

@@ -14,8 +14,8 @@ import (
 	"fleet.example/fleet/core/workstation/release/history"
 )
 
-// WindowNotes warns if work without --window could be installed at a time of day that the user seems to want to avoid:
-// the command has --not-before, or the previous version had a window.
+// WindowNotes warns if a version without --window could be installed at a time of day that the user seems to want to
+// avoid: the command has --not-before, or the previous version had a window.
 func WindowNotes(r *history.Release, work orderspec.Work, machines []*history.Machine) (notes []string) {
 	if !work.Window.IsZero() {
 		return nil

@@ -112,7 +112,7 @@ func (s *Shelf) fetch(ctx context.Context, releases []*history.Release) error {
 		signer, err := file.Signer()
 		if err == nil {
 			s.cached[o.Release][o.Name] = cachedDocument{File: file, Signer: signer, At: s.listing[o.Name].At, isFresh: true}
-		} else if o.Kind == history.KindIndex { // an invalid index must not count as new again
+		} else if o.Kind == history.KindIndex { // remember it, or match would take it for a new index and empty the cache every time
 			s.cached[o.Release][o.Name] = cachedDocument{}
 		}
 		return err

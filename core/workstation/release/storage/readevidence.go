@@ -163,7 +163,7 @@ func (e *evidenceReader) verifyResult(ctx context.Context, result history.Signed
 		return false
 	}
 	key, err := p.Machines().Key(result.Machine)
-	if err == nil && key == "" && e.client.OpenAdmitted(ctx, result.Machine) == nil { // it has joined after it got the order
+	if err == nil && key == "" && e.client.OpenAdmitted(ctx, result.Machine) == nil { // it may have joined since, and left its keys at the plane
 		key, err = p.Machines().Key(result.Machine)
 	}
 	return err == nil && key != "" && order.Result{Machine: result.Machine, Order: result.Order, Exit: result.Exit}.SignedBy(key, result.Proof)

@@ -42,7 +42,7 @@ func (s *Shelf) RemoveUnneeded(ctx context.Context, r *history.Release, good int
 	if stays.NeedsIndex {
 		oldIndexes, err = s.writeIndex(ctx, r, stays.Documents)
 	}
-	if depot.IsFull(err) { // the files can go without an index
+	if depot.IsFull(err) { // only removing documents needs an index, so still remove the files
 		stays.Documents = r.Revisions
 		oldIndexes = nil
 	} else if err != nil {
@@ -75,7 +75,7 @@ func (s *Shelf) writeIndex(ctx context.Context, r *history.Release, revisions []
 	index := history.IndexDoc{Header: s.Header(history.KindIndex, r.Name, r.Head()), Lost: r.LostSpans()}
 	for _, v := range revisions {
 		index.Kept = append(index.Kept, v.Number)
-		index.Kept = append(index.Kept, slices.DeleteFunc(slices.Clone(v.Lost), r.WasRemoved)...) // a rollback must not skip them unnoticed
+		index.Kept = append(index.Kept, slices.DeleteFunc(slices.Clone(v.Lost), r.WasRemoved)...) // keep these as gaps, so that a rollback cannot skip a lost version unnoticed
 	}
 	replaced = slices.DeleteFunc(r.ObjectsOf(history.KindIndex, 0), func(o history.Object) bool { return o.Number >= index.Number })
 	return replaced, WriteDocument(ctx, s, r, index, "the index of "+r.Name)
