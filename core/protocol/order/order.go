@@ -49,8 +49,10 @@ import (
 	"fleet.example/fleet/core/secret"
 )
 
-// AudienceKey is what a workstation must know about a machine to send it orders. It comes from the
-// machine over SSH, or from `agentd id`, but never from the plane (R37).
+// AudienceKey is what a workstation must know about a machine to send it orders. fleet never takes it on the plane's
+// word, because the plane could substitute its own key (R37). It comes from the machine over SSH, from `agentd id`, or
+// from the team's signed entry. A machine that joins can also send it through the plane, protected by a secret that the
+// plane does not know.
 type AudienceKey struct {
 	Audience      string // derived from the installation ID; see wire.Identity.OrderAudience
 	EncryptionKey string // the public part of the machine's age key, which is random

@@ -87,7 +87,9 @@ func (f *Facts) foreignEntries(r planner.Summary) (items []Item) {
 	return items
 }
 
-// unfinished returns the items for what an interrupted command has left undone.
+// unfinished returns the items for orders that no longer match the release. Either a sync must cancel an order or
+// remove the release from a machine (Summary.Outdated), for example after fleet label --no-releases. Or a command
+// stored a version, but was interrupted before it submitted the orders (Summary.Unsent).
 func (f *Facts) unfinished(r planner.Summary) (items []Item) {
 	who := f.Caller.member()
 	if r.Outdated != nil {

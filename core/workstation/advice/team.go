@@ -196,8 +196,9 @@ func (f *Facts) awaitsList(name string) bool {
 	})
 }
 
-// knowsOrdersOf reports whether a false result from awaitsList can be trusted for this machine. It may not be, because
-// fleet fetches the orders of only a few absent machines.
+// knowsOrdersOf reports whether fleet can be sure that a machine needs a sync when awaitsList returns false. fleet
+// fetches the orders of only a few absent machines, so any other absent machine may already have the member list
+// queued.
 func (f *Facts) knowsOrdersOf(name string) bool {
 	m, isAway := f.away(name)
 	return m.ID != "" && (!isAway || slices.Contains(f.AwayWithRemovedKey(), m.ID))

@@ -96,10 +96,10 @@ func (f *Finder) openAdmitted(ctx context.Context, m lookup.Machine, known local
 }
 
 // markUnjoined corrects the plan for machines that were admitted but have never checked in. The plane knows nothing
-// about their agents and so reports them as too old, which markUnjoined undoes.
+// about their agents and reports them as too old, so markUnjoined clears that mark.
 //
-// Some of these machines cannot receive orders until they join. If a selector or a release chose them, it drops them
-// from the plan with a message, unless no machine would be left.
+// Some of these machines cannot receive orders until they join. If a selector or a release chose such a machine,
+// markUnjoined drops it from the plan with a message, unless no machine would be left.
 func (p *Plan) markUnjoined(ctx context.Context) {
 	var unused []string
 	remaining := slices.DeleteFunc(slices.Clone(p.Addressees), func(a *Addressee) bool {

@@ -95,8 +95,9 @@ func (c *Client) fetchAudienceKey(ctx context.Context, m lookup.Machine, known l
 	return c.Plane.Machines().LearnAudienceKey(m.ID, *id)
 }
 
-// unlessUnknown adds a hint to run git pull to an "agent too old" error, if the machine is not in the team's directory.
-// It may be a machine that a colleague just added: until its first check-in, the plane reports it as too old.
+// unlessUnknown adds a hint to run git pull to an "agent too old" error, if the machine is missing from a team
+// directory that is shared through git. A colleague may have just added the machine, and the plane reports every
+// machine as too old until its first check-in.
 func (c *Client) unlessUnknown(m lookup.Machine, tooOld *fault.Error) *fault.Error {
 	if entry, _ := c.Plane.Entries().Get(m.ID); entry.ID != "" {
 		return tooOld

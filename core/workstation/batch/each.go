@@ -184,8 +184,8 @@ func checkConfirmed(labels map[string]string, flag string) error {
 // wordsInHint limits how many machine names or ranges, such as web[1-9], appear in one hint.
 const wordsInHint = 8
 
-// nameInHints replaces the placeholder MACHINE in the addressees' hints with the names of all machines that have the
-// same error, so that one command fixes them all.
+// nameInHints replaces the placeholder MACHINE in the addressees' hints with the names of the machines that have the
+// same error, so that one command fixes several. A hint holds at most wordsInHint names or ranges.
 func nameInHints(addressees []*Addressee) {
 	byCause := map[string][]*Addressee{}
 	for _, a := range addressees {

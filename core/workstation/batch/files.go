@@ -127,7 +127,7 @@ func (p *Plan) sendFiles(ctx context.Context, room depot.Reservation, job *Job) 
 	}
 	u.Files = files
 	if err := c.Store.keepUpload(u); err != nil && c.Store.dropUpload(u) != nil {
-		return nil, err // the stored record still says "incomplete", so a later command would delete the files
+		return nil, err // the stored record still shows an incomplete upload, which a later command would delete
 	}
 	return files, keepDigest(&job.Work, files.SHA256)
 }

@@ -22,8 +22,8 @@ const (
 	// envelopeRoom is the overhead, in bytes, of an encrypted order beyond its text, signature and member lists.
 	envelopeRoom = 2 << 10
 	// maxListsOfUpdate is the most member list data, in bytes, that an order to update the agent carries. Above it, the
-	// order carries none. An old agent cannot receive a long chain in pieces, so it would refuse the very order that
-	// upgrades it.
+	// order carries none. An old agent cannot accept part of a long chain, so it would refuse the very order that
+	// updates it.
 	maxListsOfUpdate = wire.MaxSealedOrder - 64<<10
 )
 

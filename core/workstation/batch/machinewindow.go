@@ -90,8 +90,9 @@ func (j *Job) hasLabelWindow(machine string) bool {
 	return w.Phases != nil && w.Phases.Reboot && !w.Repair
 }
 
-// hasOwnWindow reports whether the job has its own window, from --window or from the batch that it retries, which
-// overrides the machines' labels. It is always false for a release.
+// hasOwnWindow reports whether the job's window overrides the machines' fleet.window labels. It does if the window
+// comes from --window, or from the batch that the job retries. It is always false for a release, where Job.LabelWindows
+// decides.
 func (j *Job) hasOwnWindow() bool {
 	return j.Work.Release == nil && (j.WindowChosen || !j.Work.Window.IsZero())
 }

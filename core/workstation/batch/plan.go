@@ -56,8 +56,9 @@ type Job struct {
 	WindowChosen bool
 	// LabelWindows holds, for a release, the IDs of the machines whose orders must wait for their fleet.window label.
 	LabelWindows map[string]bool
-	// Bases holds, by machine ID, the inputs from which a release's order was planned. The plane stores them, and holds
-	// the order back if they change. It requires wire.FeatureBases.
+	// Bases holds, by machine ID, the facts on which a release's order depends, such as the machine's fleet.window
+	// label. The plane stores them with the order, and holds the order back if they change. It requires
+	// wire.FeatureBases.
 	Bases map[string]*wire.OrderBasis
 	// SecretEnv marks the variables as secret, so that unconfirmed machines get no order.
 	SecretEnv bool
@@ -71,7 +72,7 @@ type Job struct {
 	Files     LocalFiles
 	KeptFiles func(context.Context, depot.Reservation) (*wire.OrderFiles, error)
 
-	shared *sharedUpload // set if the files are those of a record
+	shared *sharedUpload // set if the job reuses files that a team record lists
 }
 
 // Attach adds local files to the job, to be sent to every machine.

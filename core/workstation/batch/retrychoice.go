@@ -160,8 +160,8 @@ func chooseRetry(n *Named, records sources) (retryChoice, error) {
 	return choice, nil
 }
 
-// addOutsiders adds machines that have no order in the batch. It first takes those that a record selected but failed to
-// submit to, if "withMissed" is set, and then those that newly match a record's selector.
+// addOutsiders adds machines that have no order in the batch yet. If "withMissed" is set, it first adds those that an
+// earlier round selected but could not send an order. It then adds those that newly match a record's selector.
 func (choice *retryChoice) addOutsiders(records []*source, withMissed bool) {
 	taken := maps.Clone(choice.members)
 	add := func(from *source, machines []wire.MachinePlace) {

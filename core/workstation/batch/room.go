@@ -186,7 +186,7 @@ func (a *Addressee) grantIn(room depot.Reservation) (wire.DepotGrant, error) {
 // for a team key that a removed member may know. The orders can still be sent, because each machine checks the signer
 // against its own member list.
 func (c *Client) checkLatestList(ctx context.Context, addressees []*Addressee) {
-	// If a member list is known to be withheld, addLists reports that, so there is nothing to check here.
+	// If it is unclear which member list is current (Chain.Withheld), addLists has already returned an error.
 	if v := c.Plane.Team(); c.lacksList || !v.Mode().HasChain() || v.Chain.Withheld {
 		return
 	}

@@ -29,8 +29,10 @@ type recordDraft struct {
 	stored bool
 }
 
-// extraFileLife returns how much longer than usual to reserve depot storage for a team's batch with files. The aim is
-// that a colleague can retry the batch with those files for as long as the plane keeps it.
+// extraFileLife returns how much longer than usual the depot must keep the files that a team's batch uploads. A
+// colleague has no other copy of them, so they should stay for as long as the batch can be retried, which is
+// recordKeptFor after its orders expire. The result is smaller if the reservation would otherwise exceed
+// depot.MaxRoomLife.
 func (p *Plan) extraFileLife(expires time.Time) time.Duration {
 	uploads := slices.ContainsFunc(p.request.Jobs, func(j Job) bool { return len(j.Work.Files) > 0 && j.KeptFiles == nil })
 	if !uploads || !p.by.Plane.Team().Mode().HasChain() {
@@ -132,7 +134,7 @@ func (p *Plan) deleteUnusedTeamRecords(ctx context.Context) {
 			return a.job == d.job && a.order != nil && (a.lost || a.Order.ExpiresAt.Equal(a.order.ExpiresAt.Time))
 		})
 		if d.stored && !used {
-			p.by.shelf().Delete(ctx, p.by.room, d.name) // otherwise it expires
+			p.by.shelf().Delete(ctx, p.by.room, d.name) // on an error, the record stays until it expires
 		}
 	}
 }

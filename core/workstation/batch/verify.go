@@ -43,8 +43,8 @@ func (s *Store) verifyResult(o *wire.OrderRecord) error {
 // learnKey stores a machine's signing key from a result, if none is known yet. The result proves that the key is the
 // machine's by answering a challenge that only the machine could decrypt.
 //
-// It ignores orders that were submitted before the key was last forgotten, as after an agent rollback, because the
-// current agent may no longer sign.
+// fleet forgets a key when it rolls an agent back, because the older agent may not sign its results. learnKey therefore
+// ignores orders from before that time, which would bring the key back.
 func (s *Store) learnKey(o *wire.OrderRecord, tickets []datedTicket) error {
 	if o.Proof.Voucher == "" || len(tickets) == 0 {
 		return nil

@@ -24,13 +24,14 @@ type Machines struct{ plane *Plane }
 // Machines returns the machine keys that are stored for this plane.
 func (p *Plane) Machines() Machines { return Machines{p} }
 
-// AudienceKey is the stored form of what fleet needs to send a machine orders: its encryption key, and the audience that
-// names the machine in a signed order. It never comes from the plane, which could otherwise substitute its own key
-// (R37).
+// AudienceKey is the stored form of what fleet needs to send a machine orders: its encryption key, and the audience
+// that names the machine in a signed order. fleet never takes it on the plane's word, because the plane could
+// substitute its own key (R37). It may travel through the plane when a machine joins, but only protected by a secret
+// that the plane does not know.
 //
 // Each machine has its own file, because fleet reads the record on every connection and there may be thousands.
 type AudienceKey struct {
-	Name string `json:"name,omitempty"` // the machine's name; not set if the key was learned over SSH
+	Name string `json:"name,omitempty"` // the name that the user or the team gave the machine; can be empty
 	// Value is an order.AudienceKey in string form. It is empty if the agent is too old to support orders.
 	Value   string `json:"value"`
 	Version string `json:"version,omitempty"` // the version of the agent that reported the key; empty if a user entered it
@@ -138,7 +139,7 @@ func (s Machines) writeAudienceKey(machine string, a AudienceKey) error {
 // LearnAudienceKey stores the encryption key, signing key and agent version that a machine reported over a verified SSH
 // connection.
 //
-// An agent reports no encryption key if it is too old for orders, but even if it has only just started. So an empty key
+// An agent reports no encryption key if it is too old for orders, but also if it has only just started. So an empty key
 // replaces the stored one only when the agent's version has changed.
 func (s Machines) LearnAudienceKey(machine string, id wire.Identity) (AudienceKey, error) {
 	known, err := s.AudienceKey(machine)

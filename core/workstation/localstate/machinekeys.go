@@ -22,7 +22,7 @@ type KeyRecord struct {
 }
 
 // Key returns the recorded signing key of a machine: this workstation's, or else the team's. It is empty if there is
-// none. It never comes from the plane (R37).
+// none. fleet records a key only with proof that it is the machine's, never on the plane's word (R37).
 func (s Machines) Key(machine string) (machinekey.Public, error) {
 	record, err := s.KeyRecord(machine)
 	return record.Key, err

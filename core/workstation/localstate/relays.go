@@ -43,7 +43,7 @@ func (s Relays) Get(machine string) *Relay {
 	return m
 }
 
-// All returns all records.
+// All returns the stored relayed connections that have not expired.
 func (s Relays) All() (all []*Relay) {
 	for _, machine := range s.plane.machinesIn(relayDir) {
 		if m := s.Get(machine); m != nil {

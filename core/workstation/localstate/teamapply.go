@@ -36,8 +36,8 @@ type sharedMachine struct {
 	// Imported is the destination of the local link that was created from Link. It is nil if no link was created, for
 	// example because the user has their own.
 	Imported []string `json:"imported,omitempty"`
-	// Personal holds the ssh flags of the user's last link to the machine. If the link is withdrawn until the user
-	// approves a change, their -i and -F are restored from here afterward.
+	// Personal holds the ssh flags of the user's last link to the machine. fleet deletes the link while a colleague's
+	// change to it waits for the user's approval, and afterward restores the user's -i and -F from here.
 	Personal []string `json:"personal,omitempty"`
 }
 
@@ -174,8 +174,8 @@ func (choice TeamChoice) allows(l *teamdir.Link) bool {
 }
 
 // applyAudienceKey updates this workstation's own record of a machine's name and encryption key when the team's entry
-// changes, because the local record takes precedence. If there is no local record, Machines.Address falls back to the
-// entry, so there is nothing to do.
+// changes, because the local record takes precedence. If there is no local record, Machines.AudienceKey falls back to
+// the entry, so there is nothing to do.
 func (s Entries) applyAudienceKey(m teamdir.Machine, was sharedMachine, unsaved bool) error {
 	path := s.plane.file(audienceKeyDir, m.ID)
 	if unsaved || !Exists(path) {

@@ -131,8 +131,8 @@ func (s Changes) Drop(changes ...TeamChange) error {
 	return nil
 }
 
-// Unshared returns the changes that would share the links, encryption keys and signing keys that only this workstation
-// has.
+// Unshared returns a TeamChange for each link, encryption key and signing key that this workstation has and the team's
+// directory does not.
 func (s Changes) Unshared() ([]TeamChange, error) {
 	shared, err := s.plane.Entries().sharedMachines()
 	if err != nil {

@@ -24,7 +24,7 @@ func CheckPlaneName(ctx context.Context, p *localstate.Plane, client *planeclien
 	if m.Name != word {
 		return nil
 	}
-	l, found, _ := p.Links().Find(word, true) // unreadable links lead no command anywhere
+	l, found, _ := p.Links().Find(word, true) // if the links are unreadable, no command can use the wrong one
 	if !found {
 		return nil
 	}
@@ -32,7 +32,8 @@ func CheckPlaneName(ctx context.Context, p *localstate.Plane, client *planeclien
 }
 
 // CheckLinkName returns an error if the plane uses a link's name for another machine. If the plane gives no clear
-// answer, for example because it is down, a previously recorded dispute still stands. Otherwise that record is cleared.
+// answer, for example because it is down, a previously recorded dispute still stands. If the plane answers and there is
+// no conflict, that record is cleared.
 func CheckLinkName(ctx context.Context, p *localstate.Plane, client *planeclient.Client, l localstate.Link) error {
 	m, err := AtPlane(ctx, client, l.Name, true)
 	settled := err == nil || fault.Of(err).Exit == fault.NotFound || fault.Of(err).Code == "ambiguous"

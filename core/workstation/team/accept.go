@@ -67,9 +67,9 @@ const CodeUnconfirmed = "team_unconfirmed"
 // such a team in a different state file.
 var errChained = errors.New("the team already uses chained member lists")
 
-// Accept verifies a team's directory against what this workstation accepted before, and stores the result. "pin" is a
-// member list's pin, an administrator's fingerprint, or "". A fingerprint is used only if the team is new to this
-// workstation.
+// Accept verifies a team's directory against what this workstation accepted before, and stores the result. "pin" is
+// what the user trusts: a member list's pin, an administrator's fingerprint, or "". A fingerprint is used only if the
+// team is new to this workstation.
 func Accept(ctx context.Context, dirs localstate.Dirs, id, dir, pin string) (*teamdir.Accepted, error) {
 	state, err := dirs.TeamState(id)
 	if err != nil {

@@ -19,7 +19,7 @@ import (
 type Access struct {
 	Name string `json:"name"`
 	// Role is administrator, member, limited or viewer for a key in the member list. For access from outside the member
-	// list, it is "signer" (a key on a machine), "user" (a login at the plane) or "token".
+	// list, it is "signer" (a key on a machine), "person" (a login at the plane) or "token".
 	Role   string    `json:"role"`
 	Listed bool      `json:"listed"`
 	Key    string    `json:"key,omitempty"` // a fingerprint

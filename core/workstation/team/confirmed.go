@@ -125,9 +125,9 @@ func (c confirmations) explains(signer wire.ReportedSigner) bool {
 	head := c.inForce.Head
 	key, isListed := teamlist.FindKey(c.inForce.Keys, signer.Fingerprint)
 	switch {
-	case head.IsFormer(signer.Fingerprint): // whereUnconfirmed reports it
+	case head.IsFormer(signer.Fingerprint): // whereUnconfirmed already reports removed keys
 		return true
-	case slices.Contains(head.Kept, signer.Fingerprint): // an administrator has decided to leave it
+	case slices.Contains(head.Kept, signer.Fingerprint): // an administrator let the key stay, with fleet team sync --keep
 		return true
 	}
 	return isListed && !isWidened(key.Kind(), signer.Kind)

@@ -55,7 +55,7 @@ func (d Delivery) OrderText(takesSteps bool) []byte {
 	if text := d.textWith(d.InForce.Pinned(0)); takesSteps && len(text) <= maxOrderedPin {
 		return text
 	}
-	return d.textWith(d.InForce.Update(d.InForce.Head.Digest)) // only name the current list; every order carries the missing lists separately
+	return d.textWith(d.InForce.Update(d.InForce.Head.Digest)) // just the current list's digest; batch.addLists attaches the missing lists
 }
 
 // FitsOrder reports whether the whole chain of member lists fits in an order.

@@ -34,7 +34,7 @@ type draft struct {
 	// New names by machine ID. A user chose those in "given". Those in "claimed" came from the machine or the plane, so
 	// they are marked as unconfirmed.
 	given, claimed map[string]string
-	confirmed      map[string]bool // the user has just typed the name
+	confirmed      map[string]bool // by machine ID; the user has just set or confirmed the name
 }
 
 func newDraft(s Session, accepted *teamdir.Accepted) (*draft, error) {

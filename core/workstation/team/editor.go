@@ -175,8 +175,8 @@ func (t *Editor) Close() {
 	t.lock.Close()
 }
 
-// ReplaceList writes the next member list. Entries signed by keys that the list removes would become invalid, so it
-// adopts them with the editor's key, and tells the user.
+// ReplaceList writes the next member list. Machine entries that were signed by a removed key would become invalid, so
+// it signs for them with the editor's key ("adopts" them), and tells the user.
 func (t *Editor) ReplaceList(ctx context.Context, list teamdir.List) error {
 	replaced, err := t.Writer.ReplaceList(list.Roster, true)
 	if err != nil {
@@ -202,7 +202,7 @@ func listFault(err error) error {
 // finishList accepts the member list that the editor just wrote, and tells the user which entries were adopted or lost
 // their links.
 func (t *Editor) finishList(ctx context.Context, replaced teamdir.Replaced, trust bool) error {
-	if replaced.Settings && !trust { // the stolen key signed the plane's URL, so sign the one that the user is logged in to
+	if replaced.Settings && !trust { // the stolen key signed the team's settings, so sign the plane's URL from this user's login
 		if err := t.session.Plane.Changes().Note(localstate.TeamChange{Kind: localstate.ChangePlane}); err != nil {
 			return err
 		}

@@ -199,7 +199,8 @@ func (m *mirror) hasOnlyCheckout(s Session) bool {
 	return err == nil && !slices.Contains(s.Plane.Team().Readers(), computer.Reader())
 }
 
-// store uploads a full member's changes after a fetch. It reports whether the depot has changed.
+// store uploads this workstation's changes after a fetch, if the depot allows it to upload. It reports whether the
+// depot's content has changed, through this upload or a colleague's, so that the caller must fetch again.
 func (m *mirror) store(ctx context.Context, editor *Editor) (changed bool, err error) {
 	if !m.MayStore() {
 		return false, nil

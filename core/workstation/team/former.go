@@ -23,8 +23,8 @@ type FormerKey struct {
 	Person      string   `json:"person"`
 	Fingerprint string   `json:"fingerprint"`
 	Still       []string `json:"still"` // the machines whose last report has the key
-	// Maybe names the machines that have not proved, with a complete report of their signers, that they dropped the
-	// key.
+	// Maybe names the machines that may still accept the key, because they have not sent a complete report of their
+	// signers that shows the removal.
 	Maybe []string `json:"maybe"`
 	// Plane names the user who can still log in to the plane with this key, or with a key that it added.
 	Plane string `json:"plane,omitempty"`

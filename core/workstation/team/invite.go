@@ -99,7 +99,7 @@ func FetchInvited(ctx context.Context, s Session, invited invitation.Invitation,
 		return err
 	}
 	m.Pass.Token = secret.Text{}         // a stored pass may belong to a different SSH key
-	m.Pass.RenewsFirst = invited.Lasting // only jobs sign up front; a user should not have to touch a security key if the depot is down
+	m.Pass.RenewsFirst = invited.Lasting // only for jobs: a user would have to touch a security key even if the depot is down
 	if err = m.Fetch(ctx); errors.Is(err, teamdir.ErrNoDirectoryKey) {
 		return fault.New(fault.Refused, "invitation_ended", "the invitation is already used, replaced, expired or for another SSH key").
 			WithSteps(remedy.Fix("ask an administrator to create a new one with", "team", "add", "NAME", "--key", "FILE", "--invite", "FILE").WithPlaceholder())

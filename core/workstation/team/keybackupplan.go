@@ -31,7 +31,7 @@ func (f backupFacts) action() backupAction {
 	switch {
 	case f.declinedAtDepot:
 		return leaveBackup
-	case f.declinedHere: // a restored depot may have lost the mark, and have the backup again
+	case f.declinedHere: // a restore of the depot may have replaced declinedMark with the old backup
 		return markDeclined
 	case !f.isEligible && f.exists: // another administrator can now invite her new workstation
 		return withdrawBackup

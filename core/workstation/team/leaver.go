@@ -64,7 +64,8 @@ func MayBeLeaver(v *teamdir.View, member string, person wire.Person) bool {
 }
 
 // GoesWith reports whether a login key at the plane must be revoked when the keys in "removed" leave the team. That is
-// so if it is one of them, or was added with one of them and the team has not approved it separately.
+// so if it is a removed key itself. It is also so if a removed key was used to add it, unless it is in the member list
+// or an administrator chose to keep it.
 func GoesWith(v *teamdir.View, key wire.PersonKey, removed ...string) bool {
 	isRemoved := func(fingerprint string) bool { return slices.Contains(removed, fingerprint) }
 	member, _ := v.Holder(key.Fingerprint)

@@ -18,8 +18,8 @@ import (
 // A machine's name can decide which releases and secrets it gets. So names must be unique in a team, and a name that
 // came from the machine or the plane is marked as unconfirmed until a user confirms it (R48).
 
-// offerName proposes a name for an entry that has none. link.Name came from the plane, so it is normally trusted only
-// if it matches something that the user typed.
+// offerName proposes a name for an entry that has none. The name in the link came from the plane, so it is normally
+// marked as unconfirmed, unless it matches the SSH host that the user typed.
 func (d *draft) offerName(m *teamdir.Machine, link localstate.Link, audienceKey localstate.AudienceKey) {
 	v := d.plane.Team()
 	switch {
@@ -48,8 +48,8 @@ func isNameOfHost(name, destination string) bool {
 	return name == host || (name == first && notAddress != nil)
 }
 
-// settleNames writes the proposed names into the entries. If another machine already has a name, the entry does not get
-// it.
+// settleNames writes the proposed names into the entries. Names must be unique, so if another machine already uses a
+// proposed name, the entry is left without a name, and the user is told to choose one.
 func (d *draft) settleNames() {
 	d.dropContestedNames()
 	holders := map[string]string{}
@@ -72,8 +72,8 @@ func (d *draft) settleNames() {
 	var unconfirmed []string
 	for _, id := range slices.Sorted(maps.Keys(d.claimed)) {
 		m := d.machines[id]
-		// A machine that is itself unconfirmed must keep its label. If the label said only that the name is
-		// unconfirmed, confirming the name would confirm the machine too.
+		// naming.UnconfirmedLabel marks either a whole machine or only its name as unconfirmed. Do not overwrite the
+		// first kind with the second, or a user who confirms the name would unknowingly confirm the machine too.
 		_, isUnconfirmed := m.Labels[naming.UnconfirmedLabel]
 		if !isUnconfirmed && d.takeName(m, d.claimed[id], holders) {
 			setLabel(m, localstate.TeamChange{Name: naming.UnconfirmedLabel, Value: naming.OwnName, On: true})
@@ -85,8 +85,8 @@ func (d *draft) settleNames() {
 	}
 }
 
-// dropContestedNames discards any name that was proposed for more than one machine. A machine keeps it only if the user
-// just gave it that name explicitly.
+// dropContestedNames handles a name that was proposed for several machines. fleet cannot tell which of them should have
+// the name, so it drops the proposals, except where the user has just typed the name for that machine.
 func (d *draft) dropContestedNames() {
 	offers := map[string]int{}
 	for id, name := range d.given {

@@ -38,8 +38,8 @@ func loginOf(member teamdir.Person) (role string, keys []wire.Signer) {
 	}
 }
 
-// ownsKey reports whether a user at the plane has one of the member's keys, and there is evidence that the key is
-// really theirs.
+// ownsKey reports whether a user at the plane has a login key with one of these fingerprints, and really holds that
+// key. Being listed is not enough, because any user can add a colleague's public key to their own account.
 func ownsKey(person wire.Person, member string, fingerprints []string) bool {
 	return slices.ContainsFunc(person.Keys, func(key wire.PersonKey) bool {
 		switch {
@@ -50,7 +50,7 @@ func ownsKey(person wire.Person, member string, fingerprints []string) bool {
 		case len(key.AddedWith) == 0: // an owner or an invitation registered the key
 			return true
 		}
-		return person.Name == member // anyone can add a colleague's public key to their own account
+		return person.Name == member // the user added the key and never used it, so rely on the name
 	})
 }
 
@@ -81,8 +81,9 @@ func personOf(member teamdir.Person, persons []wire.Person) *wire.Person {
 	return nil
 }
 
-// unknownKey returns the fingerprint of one of the plane user's keys that is neither in "own" nor was added with a key
-// in "own". It returns "" if there is none.
+// unknownKey returns the fingerprint of a login key of the plane user that may belong to someone other than the member,
+// or "" if there is none. "own" holds the member's keys. A key that was added with one of those also counts as the
+// member's.
 func unknownKey(person wire.Person, own []string) string {
 	isOwn := func(fingerprint string) bool { return slices.Contains(own, fingerprint) }
 	for _, key := range person.Keys {

@@ -82,7 +82,8 @@ func (r *Removal) FormerKeys(v *teamdir.View) (keys []string) {
 }
 
 // LatestKeys is like FormerKeys, but returns only the keys that this removal took out. The member's earlier keys may
-// have been removed because they were stolen, so the caller must not adopt their work.
+// have been removed because they were stolen, so the caller must not adopt the release versions that those keys
+// published.
 func (r *Removal) LatestKeys(v *teamdir.View) (keys []string) {
 	var at time.Time
 	for _, f := range v.List.Former {

@@ -102,8 +102,10 @@ func (u *catchUp) removals(ctx context.Context) error {
 	return nil
 }
 
-// end applies an ending to a plane user. It removes keys last: planEnding revokes a user's tokens when it sees a
-// removed key, so the key must still be there if an interrupted run is repeated.
+// end revokes the access that planEnding listed for a plane user: it locks the user, or deletes their tokens and keys.
+//
+// The keys go last, so that an interrupted run can be repeated. planEnding revokes all of a user's tokens when it finds
+// that the user has a removed key. If the keys went first, a second run would find none, and leave the tokens working.
 func (u *catchUp) end(ctx context.Context, person string, e ending) error {
 	if e.lock {
 		if _, err := u.client.LockPerson(ctx, person); err != nil {
@@ -188,8 +190,9 @@ func (u *catchUp) member(ctx context.Context, member teamdir.Person, h history) 
 	return u.addedKeys(ctx, member, grant.Person)
 }
 
-// isNewKey reports whether a key joined the team after the backup, so that CatchUp should add it to the plane. If an
-// older key is missing from the plane, someone removed it deliberately.
+// isNewKey reports whether CatchUp may add a member's key to the plane, because the key joined the team after the
+// backup. If an older key is missing from the plane, someone removed it deliberately. The same may be true of any key
+// once the plane is back in use, so it then returns false.
 func (u *catchUp) isNewKey(fingerprint string) bool {
 	return !u.IsOpen && !slices.Contains(u.Saved, fingerprint)
 }

@@ -52,8 +52,8 @@ func planEnding(v *teamdir.View, person wire.Person, tokens []wire.Token) (e end
 // history summarizes how a member's entry in the member list has changed since the backup.
 type history struct{ changed, demoted, promoted bool }
 
-// wasPromoted reports whether a member became an administrator during "lists". CatchUp needs this before it raises the
-// member's role at the plane, because an owner may have lowered that role deliberately.
+// wasPromoted reports whether the member is an administrator now, but was not in one of "lists". Only then does CatchUp
+// raise the member's role at the plane. Otherwise the lower role may be an owner's deliberate choice.
 func wasPromoted(member teamdir.Person, lists []*teamlist.Signed) bool {
 	return member.Admin && slices.ContainsFunc(lists, func(l *teamlist.Signed) bool {
 		earlier := l.Member(member.Name)
@@ -61,8 +61,8 @@ func wasPromoted(member teamdir.Person, lists []*teamlist.Signed) bool {
 	})
 }
 
-// wasDemoted reports whether one of "lists" gave the member a higher role than they have now. CatchUp needs this before
-// it lowers the member's role at the plane, because an owner may have raised that role deliberately.
+// wasDemoted reports whether one of "lists" gave the member a higher role than they have now. Only then does CatchUp
+// lower the member's role at the plane. Otherwise the higher role may be an owner's deliberate choice.
 func wasDemoted(member teamdir.Person, lists []*teamlist.Signed) bool {
 	role, _ := loginOf(member)
 	for _, list := range lists {
@@ -96,8 +96,9 @@ func hasKey(person wire.Person, fingerprint string) bool {
 	return slices.ContainsFunc(person.Keys, func(k wire.PersonKey) bool { return k.Fingerprint == fingerprint })
 }
 
-// narrowed reduces a request so that it does not undo an owner's decisions from before the backup. It keeps a role that
-// the owner lowered, and leaves out keys that the owner removed.
+// narrowed removes from an access request whatever would undo a decision that an owner made at the plane before the
+// backup. If the owner lowered the member's role, the role stays low. If the owner removed one of the member's keys,
+// the key is not added again.
 func narrowed(r wire.AccessRequest, person wire.Person, promoted bool, isNew func(fingerprint string) bool) wire.AccessRequest {
 	switch {
 	case promoted: // the list has raised the role since the backup

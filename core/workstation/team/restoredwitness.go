@@ -91,9 +91,9 @@ func AskWitnesses(ctx context.Context, s Session, client *planeclient.Client, st
 	return w, nil
 }
 
-// keysAddedFrom returns the keys that this workstation's lists added at or after the number of the machine's member
-// list. The machine is on another branch and never saw these keys, so their absence does not mean that they were
-// removed.
+// keysAddedFrom returns the keys that a machine on another branch cannot have seen: those that first appear in this
+// workstation's lists at the number of the machine's own member list, or later. If the machine lacks such a key, that
+// does not mean that the key was removed.
 func keysAddedFrom(lists []*teamlist.Signed, onMachine *wire.TeamReport) []string {
 	isOlder := map[string]bool{}
 	for _, list := range lists {

@@ -27,7 +27,7 @@ func roleOf(member teamdir.Person, key teamdir.Key) string {
 		return RoleViewer
 	case key.Limited: // limits also apply to an administrator's key
 		return RoleLimited
-	case key.AddedWith != "": // machines accept a list only from a key that the previous list names
+	case key.AddedWith != "": // it is not in the member list itself, so machines would refuse a list that it signed
 		return RoleMember
 	case member.Admin:
 		return RoleAdmin

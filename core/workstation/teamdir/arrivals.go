@@ -41,7 +41,8 @@ type Arrival struct {
 }
 
 // Record notes which files took effect and which were dropped when the accepted state changed from "was" to "next". It
-// reports whether the record changed. Calling it twice is harmless, and "was" may predate the team's chain.
+// reports whether the record changed. Calling it twice is harmless. was.Chain can be nil, as it is just after an
+// upgrade.
 func (r *Arrivals) Record(was, next *Accepted, now time.Time) (changed bool) {
 	if r.Files == nil {
 		*r = Arrivals{Since: now, Files: map[teamlist.Digest]Arrival{}}

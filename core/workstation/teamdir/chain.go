@@ -22,7 +22,8 @@ type AcceptedChain struct {
 	// Changes holds the parsed form of the change files in Files, by path.
 	Changes map[string]acceptedChange `json:"changes"`
 	// Superseded names the change files that later changes have completely overwritten. Read skips them to save time.
-	// It starts afresh when the team's keys change, because the later changes may then be invalid.
+	// Read empties this map when the member list or a member's keys change, because the later changes may then be
+	// invalid.
 	Superseded map[string]bool `json:"superseded"`
 	Latest     Header          `json:"latest"` // the newest header among all changes
 
@@ -51,7 +52,7 @@ func (n *named) add(name string, f teamlist.File) {
 }
 
 // readAll reads the files in a subdirectory whose names pass "wanted". It returns those that have a valid signature and
-// fit the memory budget "room", and reports the others as problems.
+// fit the memory budget "room", and reports the others as problems. It skips duplicates silently.
 func (r *reader) readAll(sub string, wanted func(name string) bool, room *room) (all named) {
 	for _, f := range r.acceptedBefore(sub).files {
 		room.accepted[f.Digest()] = f
@@ -254,9 +255,9 @@ func givenList(chain, checkout *teamlist.Chain, head *teamlist.Signed) *teamlist
 		last := sides[0]
 		switch {
 		case !slices.ContainsFunc(sides, func(s *teamlist.Signed) bool { return !head.Within(&s.Roster) }):
-			return head // head only revokes rights, so someone may be hiding it
+			return head // head grants nothing beyond the directory's lists, and someone may be hiding a removal
 		case len(sides) == 1 && chain.Follows(head.Digest, last.Digest) && last.Within(&head.Roster):
-			return last // head only adds rights, and the team may have reverted it on purpose
+			return last // head only adds rights to this list, and the team may have reverted that on purpose
 		}
 		return nil
 	}

@@ -25,7 +25,7 @@ fleet writes and signs the files, so do not edit or remove them. They contain no
 fleet only adds files, so a merge has no conflicts.
 `
 
-// Create writes the directory of a new team with "admin" as its only member. "workstation" is the public age key of the
+// Create writes the directory of a new team with "admin" as its only member. "computer" is the public age key of the
 // administrator's workstation. Create returns the pin of the first member list.
 func Create(dir string, admin teamlist.Member, computer string, carrier teamlist.Carrier, key teamlist.SigningKey) (teamlist.Digest, error) {
 	list := teamlist.List{Team: rand.Text(), Number: 1, Carrier: carrier, Roster: teamlist.Roster{Members: []teamlist.Member{admin}}}

@@ -58,9 +58,9 @@ func (a *Accepted) PlanDistrust(roster teamlist.Roster) *Distrust {
 // keys that reached this workstation after "since", including member list changes and the work of any keys that they
 // added.
 //
-// Undoing a list change normally restores the keys that it removed. But an attacker may have used stolen key A to add
-// key B, and then removed A. So a key is not restored if its owner is the member being removed, or if it added a stolen
-// key after "since".
+// Undoing a change to the member list normally brings back the keys that it removed. But an attacker may have used
+// stolen key A to add key B, and then removed A, and A must not come back. So a key stays removed if it belongs to the
+// member who is being removed, or if it added a stolen key after "since".
 func (a *Accepted) PlanDistrustSince(roster teamlist.Roster, arrivals *Arrivals, since, now time.Time) (d *Distrust, err error) {
 	d = &Distrust{}
 	if d.earlier, err = arrivals.inForceAt(a, since); err != nil {
@@ -124,8 +124,9 @@ func (a *Accepted) PlanDistrustSince(roster teamlist.Roster, arrivals *Arrivals,
 	return d, nil
 }
 
-// adoptEarlier keeps the changes that "keys" signed or adopted before the theft. The attacker removed these keys and
-// adopted their changes, and the plan discards that adoption, so it must adopt them again.
+// adoptEarlier keeps the changes that "keys" signed or adopted before the theft. The attacker has since removed these
+// keys from the member list, so their changes are valid only because the attacker adopted them. The plan discards
+// everything that the attacker signed, so it must adopt those changes itself.
 func (d *Distrust) adoptEarlier(before *Accepted, keys []string) {
 	parts := before.partsWhere(func(c acceptedChange) bool { return slices.Contains(keys, c.by) })
 	for _, p := range parts {

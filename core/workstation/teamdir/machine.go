@@ -40,8 +40,8 @@ type Machine struct {
 	Pins            []Pin             `toml:"pin,omitempty" json:"pins,omitempty"` // of the machine and of its jump hosts
 }
 
-// AsDeleted returns what remains of a deleted machine. Releases use its name and its label for replacements to find the
-// machine that has taken its place.
+// AsDeleted returns what remains of a deleted machine. It keeps the name and naming.ReplacedLabel, because releases use
+// them to find the machine that has taken its place.
 func (m *Machine) AsDeleted() Machine {
 	deleted := Machine{Header: m.Header, ID: m.ID, Name: m.Name, Deleted: true}
 	deleted.copyLabel(m, partLabel+naming.ReplacedLabel)

@@ -55,8 +55,8 @@ type ledger struct {
 	// Skipped holds the public keys of the packs (uploads) that this workstation could not decrypt. Fetch downloads
 	// those packs again once it has the private key.
 	Skipped map[string]bool `json:"skipped"`
-	// Late names the files that were fetched while this workstation still had files to upload. AdoptLate checks whether
-	// a member who is being removed signed them.
+	// Late names the files that were fetched while this workstation still had files to upload. If one of those uploads
+	// removes a member, that member may have signed some of the fetched files in the meantime (see AdoptLate).
 	Late []string `json:"late,omitempty"`
 	// Settled is the directory's Stamp from the last time that it was in sync with the depot.
 	Settled string `json:"settled"`

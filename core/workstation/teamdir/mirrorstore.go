@@ -80,8 +80,9 @@ type plannedDeposit struct {
 
 // planDeposits decides what Store uploads.
 //
-// It can return uploads together with ErrOtherList. A workstation that does not have the depot's member list must still
-// upload its own public key, so that a colleague can encrypt the team's keys for it.
+// If the depot has a member list that this workstation has not accepted, it returns ErrOtherList, but still plans to
+// upload the files in people/. They include this workstation's public key, without which no colleague could encrypt the
+// team's keys for it.
 func (m *Mirror) planDeposits(a *Accepted, l *ledger) ([]plannedDeposit, error) {
 	files, err := m.Outbox.files()
 	if err != nil {

@@ -23,8 +23,8 @@ type Accepted struct {
 	Settings  *Signed[Settings]          `json:"settings,omitempty"`
 	Machines  map[string]Signed[Machine] `json:"machines"` // by ID, with the deleted ones
 	Additions []Signed[Addition]         `json:"additions,omitempty"`
-	// Latest holds the newest header seen in each file, by file name, so that a rollback can be detected. It is kept
-	// even after the signer leaves the team.
+	// Latest holds the newest header seen in each file, by file name, so that a rollback can be detected. A header is
+	// kept even after its signer leaves the team.
 	Latest map[string]Header `json:"latest"`
 	// Lost names the accepted files that are now missing or damaged in the directory.
 	Lost map[string]bool `json:"lost,omitempty"`

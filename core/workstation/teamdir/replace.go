@@ -114,9 +114,9 @@ func (w Writer) checkRoster(roster *teamlist.Roster) error {
 	return nil
 }
 
-// endsFullKey reports whether "next" removes or limits a key that may have had access to the team's private key, which
-// must then be replaced. Any newly removed key counts, because it may be a full key that a member added without this
-// workstation knowing.
+// endsFullKey reports whether the next member list removes or limits a key whose holder may know the team key. If so,
+// the team needs a new team key. Every newly removed key counts, even one that this workstation has never seen, because
+// a member may have added it as a full key.
 func endsFullKey(was *teamlist.InForce, next *teamlist.Roster) bool {
 	keys := next.Keys()
 	for _, key := range was.Head.Keys() {

@@ -69,8 +69,14 @@ func checkList(list *List) error {
 	return list.Check()
 }
 
-// followLists verifies the member lists in order, and puts the last valid one into the view. It does so only if the
-// sequence includes the list or the signer that this workstation already trusts (invariant 1).
+// followLists verifies the member lists in order, and puts the last valid one into the view, provided that the sequence
+// connects to what this workstation trusts (invariant 1).
+//
+// If the workstation has accepted a list before, that list must be in the sequence. Otherwise the view keeps the
+// accepted list, and is marked as Behind.
+//
+// If the workstation is new to the team, the administrator whose fingerprint the user gave must have signed one of the
+// lists. Otherwise followLists returns ErrNotConfirmed.
 func (r *reader) followLists() error {
 	v := &r.next.View
 	accepted := v.List.Number // 0 for a workstation that has accepted nothing

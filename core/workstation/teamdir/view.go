@@ -132,7 +132,7 @@ func Stamp(dir string) string {
 		found, _ := names(dir, sub) // Read reports the error
 		for _, name := range found {
 			add(filepath.Join(sub, name))
-			if strings.HasSuffix(name, fencedSuffix) { // differ from an older fleet's stamp, because its stored view omits this file
+			if strings.HasSuffix(name, fencedSuffix) { // an older fleet skips this file, so a view that it stored must not look current
 				fmt.Fprintln(h, fencedSuffix)
 			}
 		}

@@ -16,8 +16,9 @@ import (
 	"fleet.example/fleet/core/system/durable"
 )
 
-// Writer signs new files and adds them to the team's directory. It numbers them after the state in Accepted, which it
-// does not update. So the caller must Read the directory again before changing the same thing twice.
+// Writer signs new files and adds them to the team's directory. It gives each change the next number after those in
+// Accepted, but does not update Accepted. So the caller must Read the directory again between two changes to the same
+// value, or both would get the same number.
 type Writer struct {
 	Accepted *Accepted
 	Key      teamlist.SigningKey
@@ -29,7 +30,8 @@ type Writer struct {
 	Writing func(name string, f teamlist.File) error
 }
 
-// target writes files into the directory of a team with a chain. For an upgraded team, it applies fenced to them.
+// target writes files into the directory of a team with a chain. For an upgraded team, it stores member lists in a form
+// that an older fleet refuses (see fence.go).
 type target struct {
 	dir      string
 	upgraded bool

@@ -40,8 +40,8 @@ type Work struct {
 	Release *wire.ReleaseMark `json:"release,omitempty"`
 	// Each is the name under which each machine receives its per-machine file (--each).
 	Each wire.Exact `json:"each,omitempty"`
-	// GuardFiles is set if a limited key chose the files but another key signs the order. The machine then treats the
-	// files as it would in the limited key's own order.
+	// GuardFiles is set if a limited key chose the files but another key signs the order. The machine then keeps the
+	// files from changing how the scripts run, as it would in the limited key's own order.
 	GuardFiles bool `json:"guarded,omitempty"`
 	// Until is an expiry time that the user chose. If it is zero, an order expires Life after it is signed.
 	Until time.Time     `json:"until,omitzero"`
@@ -120,8 +120,8 @@ func (w *Work) Sample(env map[string]wire.Exact, input []byte, now time.Time) *w
 	return o
 }
 
-// Confine prepares work that the key "by" wrote for signing with another key, without giving "by" any extra rights. It
-// returns an error unless "by" could order the work itself now.
+// Confine is called before one key signs a command that another key, "by", wrote. That must not give "by" extra rights,
+// so Confine returns an error unless "by" could order the command itself now.
 //
 // Machines apply extra restrictions to a limited key's own orders, but will not see that key on this one. So Confine
 // applies those restrictions here, modifying Argv and Phases in place.
