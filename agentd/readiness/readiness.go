@@ -5,7 +5,8 @@
 //
 // Until the probes have run once, the readiness is unknown, which is not the same as "no blockers" (R15). If a
 // probe fails, its last result is kept. If agentd-probes fails, all last results are kept. The blocker probe_failed
-// shows the failure, and the findings of the other probes count.
+// shows the failure, and the findings of the other probes count. A vendor's blocking findings are also stored on
+// disk, so they outlast a restart until that probe succeeds or is removed.
 package readiness
 
 import (
@@ -65,8 +66,9 @@ type Keeper struct {
 	ask       chan chan struct{}
 	soon      chan struct{}
 	looking   sync.Mutex
-	numbersAt time.Time // when byProbe was last replaced; used only by Run's goroutine
-	logged    string    // the last output that logOutput logged, without its numbers; likewise
+	numbersAt time.Time                 // when byProbe was last replaced; used only by Run's goroutine
+	logged    string                    // the last output that logOutput logged, without its numbers; likewise
+	stored    map[string][]wire.Blocker // the content of storedFile; likewise
 
 	mu       sync.Mutex
 	probed   bool // the probes have run at least once, with or without success
@@ -82,6 +84,7 @@ type Keeper struct {
 func (k *Keeper) Init() {
 	k.ask, k.soon = make(chan chan struct{}), make(chan struct{}, 1)
 	k.byProbe = map[string][]wire.Blocker{}
+	k.stored = readStored(k.Data)
 }
 
 // Run runs the probes at once, then regularly and on request, until the context
@@ -138,6 +141,10 @@ func sameButForNumbers(a, b wire.Blocker) bool {
 		slices.Equal(strings.FieldsFunc(a.Detail, unicode.IsDigit), strings.FieldsFunc(b.Detail, unicode.IsDigit))
 }
 
+func sameFindings(a, b map[string][]wire.Blocker) bool {
+	return maps.EqualFunc(a, b, func(x, y []wire.Blocker) bool { return slices.EqualFunc(x, y, sameButForNumbers) })
+}
+
 // Now runs the probes, and waits until they have finished or the context ends.
 func (k *Keeper) Now(ctx context.Context) error {
 	done := make(chan struct{})
@@ -175,6 +182,9 @@ func (k *Keeper) probe(ctx context.Context) {
 	if err != nil {
 		failed[allProbes] = err.Error()
 		unknown = len(k.byProbe) == 0 || k.failures.unknown
+		if !k.probed {
+			maps.Copy(k.byProbe, k.stored)
+		}
 	} else {
 		found := map[string][]wire.Blocker{}
 		for _, p := range doc.Probes {
@@ -185,19 +195,22 @@ func (k *Keeper) probe(ctx context.Context) {
 			failed[p.Name] = p.Error
 			if last, ok := k.byProbe[p.Name]; ok {
 				found[p.Name] = last
+			} else if last, ok := k.stored[p.Name]; ok && !k.probed {
+				found[p.Name] = last
 			} else {
 				unknown = true
 			}
 		}
-		same := func(a, b []wire.Blocker) bool { return slices.EqualFunc(a, b, sameButForNumbers) }
-		if time.Since(k.numbersAt) >= numbersFor || !maps.EqualFunc(found, k.byProbe, same) {
+		if time.Since(k.numbersAt) >= numbersFor || !sameFindings(found, k.byProbe) {
 			k.byProbe, k.numbersAt = found, time.Now()
 		}
 	}
 	k.failures.note(k.Log, failed, unknown)
 	k.probed = true
+	holding := vendorBlocks(k.byProbe)
 	k.mu.Unlock()
 	k.settle()
+	k.store(holding)
 }
 
 // Recheck updates the blockers that agentd itself detects. It does not run the
