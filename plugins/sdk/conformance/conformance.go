@@ -51,6 +51,9 @@ const (
 	stepPatience = 60 * time.Second
 )
 
+// respawnPatience is how long a service manager may take to restart a crashed agent. launchd waits ten seconds.
+const respawnPatience = 30 * time.Second
+
 // suite collects the results of the checks.
 type suite struct {
 	ctx    context.Context

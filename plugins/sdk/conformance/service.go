@@ -316,6 +316,12 @@ func life(s *suite, m sdk.ServiceManager, env ServiceEnv, found sdk.Detection) {
 			return c.check(ctx, h)
 		})
 	}
+	step("the service restarts after a crash", func(ctx context.Context) error { // R29
+		return standIns.crash(ctx, h, func() sdk.Status {
+			st, _ := m.Status(ctx, h, spec)
+			return st
+		})
+	})
 	step("the service stops, and stopping it again succeeds", func(ctx context.Context) error {
 		if err := errors.Join(m.Stop(ctx, h, spec), m.Stop(ctx, h, spec)); err != nil {
 			return err

@@ -3,6 +3,7 @@ package conformance
 import (
 	"context"
 	"errors"
+	"fmt"
 	"path"
 	"strings"
 	"time"
@@ -24,6 +25,7 @@ if [ ! -e "$0.pid" ]; then
   $detach sleep 300 </dev/null >/dev/null 2>&1 &
   echo $! >"$0.pid"
 fi
+echo $$ >>"$0.starts"
 exec "$@"
 `
 
@@ -63,6 +65,30 @@ func (s standIns) awaitSession(ctx context.Context, h sdk.Host) error {
 		}
 		if !pause(ctx) {
 			return errors.New("the service is reported as running, but Spec.Argv was not executed")
+		}
+	}
+}
+
+// crash kills the agent, and returns an error unless the service manager starts it again. The service has started
+// twice so far. The process ID comes from the wrapper, because Status may report that of a supervisor.
+func (s standIns) crash(ctx context.Context, h sdk.Host, status func() sdk.Status) error {
+	ctx, cancel := context.WithTimeout(ctx, respawnPatience)
+	defer cancel()
+	killed := 0 // the number of starts before the crash
+	for {
+		st := status()
+		b, _, _ := h.ReadFile(ctx, s.file("wrapper.starts"), 0)
+		switch pids := strings.Fields(string(b)); {
+		case killed == 0 && len(pids) >= 2:
+			killed = len(pids)
+			if _, err := sdk.Output(ctx, h, sdk.Command{Argv: []string{"/bin/sh", "-c", `kill -KILL "$0"`, pids[killed-1]}}); err != nil {
+				return fmt.Errorf("cannot kill the service's process: %w", err)
+			}
+		case killed > 0 && len(pids) > killed && st.State == sdk.StateRunning:
+			return nil
+		}
+		if !pause(ctx) {
+			return fmt.Errorf("the service is not running %v after a crash; the service manager must restart the agent whenever it exits", respawnPatience)
 		}
 	}
 }

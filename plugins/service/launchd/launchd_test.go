@@ -51,6 +51,7 @@ stop() {
 	p=$(pid) || return 0
 	kill -TERM "$p"
 	while alive "$p"; do sleep 0.05; done
+	rm "$run.pid"
 }
 case $verb in
 version) echo "Darwin Bootstrapper Version 7.0.0" ;;
@@ -64,6 +65,7 @@ bootout) [ -e "$run.loaded" ] || exit 3; stop; rm -f "$run".* ;;
 kickstart) [ -e "$run.loaded" ] || exit 113; [ -z "$kick" ] || stop; start ;;
 print)
 	[ -e "$run.loaded" ] || { echo "Could not find service" >&2; exit 113; }
+	if [ -e "$run.pid" ] && grep -q KeepAlive "$run.xml"; then start; fi
 	echo "$target = {"
 	if p=$(pid); then echo "	state = running"; echo "	pid = $p"; else echo "	state = not running"; fi
 	echo "	last exit code = (never exited)"; echo "}" ;;

@@ -54,6 +54,7 @@ stop() {
 	p=$(pid) || return 0
 	kill -TERM "$p"
 	while alive "$p"; do sleep 0.05; done
+	rm "$run.pid"
 }
 case $verb in
 is-system-running) echo running ;;
@@ -71,6 +72,7 @@ restart) exists; stop; start ;;
 show)
 	if [ ! -e "$run.loaded" ]; then echo LoadState=not-found; echo ActiveState=inactive; exit 0; fi
 	echo LoadState=loaded
+	if [ -e "$run.pid" ] && grep -qx Restart=always "$unit"; then start; fi
 	[ -e "$run.enabled" ] && echo UnitFileState=enabled || echo UnitFileState=disabled
 	if p=$(pid); then echo ActiveState=active; echo SubState=running; echo "MainPID=$p"
 	else echo ActiveState=inactive; echo SubState=dead; echo MainPID=0; fi ;;
