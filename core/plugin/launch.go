@@ -121,7 +121,7 @@ func (c *Catalog) launch(ctx context.Context, f Found, register func(*grpc.Serve
 		AllowedProtocols: []plugin.Protocol{plugin.ProtocolGRPC},
 		StartTimeout:     max(time.Until(deadline), time.Millisecond),
 		Stderr:           p.tail,
-		Logger:           pluginLog(c.log(), f),
+		Logger:           withoutCleanExits{pluginLog(c.log(), f)},
 		UnixSocketConfig: &plugin.UnixSocketConfig{TempDir: dir.path},
 		GRPCDialOptions: []grpc.DialOption{
 			grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(sdk.MaxMessage), grpc.MaxCallSendMsgSize(sdk.MaxMessage)),
@@ -136,6 +136,17 @@ func (c *Catalog) launch(ctx context.Context, f Found, register func(*grpc.Serve
 // pluginLog returns the logger for a plugin's messages.
 func pluginLog(l hclog.Logger, f Found) hclog.Logger {
 	return l.Named("plugin").With("file", f.Path, "version", f.Entry.Description.Version)
+}
+
+// withoutCleanExits is a logger for go-plugin, which reports the normal exit of every plugin at the level Info.
+type withoutCleanExits struct{ hclog.Logger }
+
+func (l withoutCleanExits) Info(msg string, args ...any) {
+	if msg == "plugin process exited" {
+		l.Debug(msg, args...)
+		return
+	}
+	l.Logger.Info(msg, args...)
 }
 
 // runner returns the process that go-plugin starts. That process executes the private copy, with the plugin's

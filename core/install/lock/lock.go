@@ -43,7 +43,8 @@ const CodeHeld = "install_running"
 // If the holder's connection was cut, sshd notices only when it tries to send data. A shell that finds the
 // lock taken therefore writes an empty line to the holder's standard error. On a dead connection, this
 // triggers a TCP reset, which ends the holder. If a router drops the packets instead, TCP gives up after about 15
-// minutes. This works only on Linux.
+// minutes. This works only on Linux. fleet-plugins gets no such line, because it outlives its connection on purpose,
+// and its standard error may be the output of an order.
 //
 // The exit status is 90 if a live process holds the lock, and 92 if the lock is free but the disk has no room
 // for it.
@@ -93,7 +94,7 @@ for try in 1 2 3 4 5 6 7 8 9; do
   set -- ${held%.}
   [ "$*" = "$me" ] && exit 0
   if lives "$@"; then
-    [ -p "/proc/$1/fd/2" ] && (echo >>"/proc/$1/fd/2") 2>/dev/null
+    [ -p "/proc/$1/fd/2" ] && ! grep -qsx fleet-plugins "/proc/$1/comm" && (echo >>"/proc/$1/fd/2") 2>/dev/null
     exit 90
   fi
   at=$l.after.$1.$2.$3
