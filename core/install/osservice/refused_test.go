@@ -61,3 +61,13 @@ func TestFailedDetectIsNamed(t *testing.T) {
 		t.Errorf("got %v, and the warning %q", err, warning)
 	}
 }
+
+func TestSystemOnlyManagerSuggestsSystemScope(t *testing.T) {
+	systemOnly := Unusable(sdk.Detection{Score: 10, Scopes: []sdk.Scope{sdk.ScopeSystem}}, agentpath.User)
+	for reason, want := range map[string]bool{systemOnly: true, "s6 is not running": false} {
+		hint := fault.Of(NoManager(agentpath.User, []string{"s6: " + reason}, "")).Hint
+		if strings.Contains(hint, "--scope system") != want {
+			t.Errorf("%s: got the hint %q, want --scope system in it: %t", reason, hint, want)
+		}
+	}
+}

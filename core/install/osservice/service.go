@@ -118,10 +118,12 @@ func Unusable(d sdk.Detection, scope string) string {
 	case d.Score == 0 || len(d.Scopes) == 0:
 		return cmp.Or(d.Reason, "the plugin gave no reason")
 	case !slices.Contains(d.Scopes, sdk.Scope(scope)):
-		return fmt.Sprintf("it supports only %s scope", d.Scopes[0])
+		return onlyScope(d.Scopes[0])
 	}
 	return ""
 }
+
+func onlyScope(scope sdk.Scope) string { return fmt.Sprintf("it supports only %s scope", scope) }
 
 // NoManager returns the error for a machine on which no service manager can run the agent. `why` has one
 // reason for each service manager. In system scope, `otherwise` becomes the hint (see Launcher.Otherwise).
@@ -133,6 +135,9 @@ func NoManager(scope string, why []string, otherwise string) error {
 	f := fault.New(fault.Refused, "service_manager", "no service manager can run the agent in %s scope: %s", scope, strings.Join(why, "; "))
 	if scope == agentpath.System {
 		return f.WithHint("%s", otherwise)
+	}
+	if slices.ContainsFunc(why, func(reason string) bool { return strings.HasSuffix(reason, onlyScope(sdk.ScopeSystem)) }) {
+		return f.WithHint("install with --scope system, which needs root or sudo; with a bundle, run it as root")
 	}
 	return f
 }

@@ -1,10 +1,12 @@
 package osservice
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
 	"path"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -16,8 +18,10 @@ import (
 const (
 	// maxQuoted is how many bytes of a command's output or a log are quoted in an error.
 	maxQuoted = 2 << 10
-	// logLines is how many lines of the service's log an error shows.
-	logLines = 5
+	// logLines is how many lines of the service's log an error shows. systemd adds about seven after a script's own error.
+	logLines = 12
+	// managerLines is how many lines are read from a service manager's log, before its noise is removed.
+	managerLines = 200
 	// logTimeout is the timeout for reading the service's log.
 	logTimeout = 10 * time.Second
 )
@@ -96,16 +100,32 @@ func (h *overheard) Run(ctx context.Context, c sdk.Command) (sdk.Result, error) 
 func (s *Service) Failure(ctx context.Context, problem string) *fault.Error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), logTimeout)
 	defer cancel()
-	where := s.Spec.LogFile + " on the machine"
 	r, _ := s.Host.Run(ctx, sdk.Command{Argv: []string{"tail", "-n", fmt.Sprint(logLines), s.Spec.LogFile}})
 	log := lastBytes(r.Stdout)
-	if own, err := s.Manager.Logs(ctx, s.Host, s.Spec, logLines); err == nil && lastBytes(own) != "" && lastBytes(own) != log {
-		where, log = "kept by "+s.Manager.Description().Name+" for "+s.Spec.Name, lastBytes(own)
+	excerpts := ""
+	if log != "" {
+		excerpts = fmt.Sprintf("\nthe service's log (%s on the machine) ends with:\n%s", s.Spec.LogFile, log)
 	}
-	if log == "" {
-		return fault.New(fault.Failure, "service_failed", "%s%s\nthe service's log (%s) is empty or cannot be read", problem, s.said, where)
+	// A start script's error is in one log or the other, depending on whether it had redirected its output yet.
+	all, err := s.Manager.Logs(ctx, s.Host, s.Spec, managerLines)
+	if own := excerpt(all); err == nil && own != "" && own != log {
+		excerpts += fmt.Sprintf("\nthe service's log (kept by %s for %s) ends with:\n%s", s.Manager.Description().Name, s.Spec.Name, own)
 	}
-	return fault.New(fault.Failure, "service_failed", "%s%s\nthe service's log (%s) ends with:\n%s", problem, s.said, where, log)
+	if excerpts == "" {
+		excerpts = fmt.Sprintf("\nthe service's log (%s on the machine) is empty or cannot be read", s.Spec.LogFile)
+	}
+	return fault.New(fault.Failure, "service_failed", "%s%s%s", problem, s.said, excerpts)
+}
+
+// excerpt returns the end of a service manager's log. It omits what systemd logs about each process of a session that
+// outlives the agent, because those lines would displace the cause of a failure.
+func excerpt(log []byte) string {
+	lines := slices.DeleteFunc(slices.Collect(bytes.Lines(log)), func(line []byte) bool {
+		return bytes.Contains(line, []byte("remains running after unit stopped")) ||
+			bytes.Contains(line, []byte("Found left-over process")) ||
+			bytes.Contains(line, []byte("This usually indicates unclean termination"))
+	})
+	return lastBytes(bytes.Join(lines[max(0, len(lines)-logLines):], nil))
 }
 
 func lastBytes(b []byte) string { return strings.TrimSpace(string(b[max(0, len(b)-maxQuoted):])) }
