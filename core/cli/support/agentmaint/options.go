@@ -15,8 +15,9 @@ import (
 // Help is the paragraph about --or-order in the help of a command.
 const Help = `With --or-order, fleet first uses SSH wherever it can. It then queues one batch of orders for
 the remaining machines, and follows it like fleet run. Each of the two stages has its own
-canaries. If the SSH stage fails, fleet submits no orders. On a terminal, a machine without a
-link gets an order even without the flag, unless you pass --or-order=false.`
+canaries. A failure over SSH holds back the orders only if it is a canary's or reaches
+--max-failed. On a terminal, a machine without a link gets an order even without the flag,
+unless you pass --or-order=false.`
 
 // Options holds --canary, --or-order and the flags that depend on it.
 type Options struct {
