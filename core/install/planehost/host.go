@@ -66,12 +66,12 @@ exposed() {
 }
 refuse_exposed() { found=$(exposed "$1"); [ -z "$found" ] || { echo "exposed $found"; exit; }; }
 refuse_exposed "$work"
-refuse_exposed "$programs"
 [ ! -d "$work" ] || lock
 for dir in /usr/bin /usr/local/bin; do
   refuse_exposed "$dir/planed"
   refuse_exposed "$dir/depotd"
   if [ -x "$dir/planed" ] && [ -x "$dir/depotd" ]; then echo "planed $dir/planed"; break; fi
+  [ "$dir" = /usr/bin ] || refuse_exposed "$programs"
 done
 [ ! -e "$work/id" ] || echo "id $(cat "$work/id")"
 if [ -e "$plane/plane.json" ] || systemctl -q is-active planed depotd; then
