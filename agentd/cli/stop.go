@@ -18,6 +18,7 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/install/artifact"
+	"fleet.example/fleet/core/install/servicestate"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/system/agentpath"
 	"fleet.example/fleet/core/system/filelock"
@@ -134,7 +135,7 @@ func start(ctx context.Context, c *command.Call, d agentpath.Dirs, opts startOpt
 		err = mint.call(ctx, "POST", wire.PathStart, nil, nil)
 	}
 	if errors.Is(err, errNotRunning) {
-		err := startService(ctx, d)
+		err := startService(ctx, d, wasStopped)
 		if err != nil && wasStopped && !locked(d.Data) {
 			// Without the latch, the agent would start at the next boot, although this command has failed.
 			return cmp.Or(stopfile.Stop(d).Set(), err)
@@ -159,7 +160,10 @@ func errStopped() error {
 	return fault.New(fault.Refused, "stopped", "the agent was stopped by a user").WithHint("run agentd start on the machine, or fleet start on a workstation")
 }
 
-const reinstallHint = "to repair the service, run fleet install or the bundle again; the machine keeps its ID"
+// repairHint returns the hint for a service that does not start the agent.
+func repairHint(d agentpath.Dirs) string {
+	return cmp.Or(servicestate.Read(d.Data).OverwriteHint(os.ReadFile), "to repair the service, run the bundle again, or run: fleet update MACHINE")
+}
 
 // serviceStartCommand returns the command that starts the service, or nil if it is unknown. If the service record has
 // none, it asks the service manager's plugin. Only fleet's own plugins are on the machine.
@@ -188,16 +192,12 @@ func serviceStartCommand(ctx context.Context, d agentpath.Dirs) []string {
 }
 
 // startService runs the service's start command.
-func startService(ctx context.Context, d agentpath.Dirs) error {
+func startService(ctx context.Context, d agentpath.Dirs, wasStopped bool) error {
 	argv := serviceStartCommand(ctx, d)
 	removeLatch := command.Quote("rm", "-f", filepath.Join(d.Data, agentpath.LatchFile))
 	if len(argv) == 0 {
 		return fault.New(fault.Failure, "no_service", "cannot start the agent: its service record contains no start command").
 			WithHint("run %s on the machine; then start the agent with its service manager, or install the machine again", removeLatch)
-	}
-	hint := "run " + removeLatch + " on the machine; then, " + reinstallHint
-	if len(argv) > 2 && argv[0] == "sudo" && argv[1] == "-n" {
-		hint = "run this on the machine: sudo " + removeLatch + " && sudo " + command.Quote(argv[2:]...)
 	}
 	ctx, cancel := context.WithTimeout(ctx, startWait)
 	defer cancel()
@@ -210,6 +210,14 @@ func startService(ctx context.Context, d agentpath.Dirs) error {
 		cmd.Env = append(cmd.Env, fmt.Sprintf("XDG_RUNTIME_DIR=/run/user/%d", os.Getuid()))
 	}
 	if err := cmd.Run(); err != nil && !errors.Is(err, exec.ErrWaitDelay) {
+		hint := repairHint(d)
+		usesSudo := len(argv) > 2 && argv[0] == "sudo" && argv[1] == "-n"
+		switch {
+		case usesSudo && exec.CommandContext(ctx, "sudo", "-n", "true").Run() != nil && ctx.Err() == nil:
+			hint = "run this on the machine: sudo " + removeLatch + " && sudo " + command.Quote(argv[2:]...)
+		case wasStopped: // the latch returns, and an update does not start a stopped agent
+			hint = "run " + removeLatch + " on the machine; then, " + hint
+		}
 		return fault.New(fault.Failure, "start_failed", "cannot start the service: %s: %w: %s", strings.Join(argv, " "), err, strings.TrimSpace(out.String())).
 			WithHint("%s", hint)
 	}
@@ -230,14 +238,14 @@ func awaitAnswer(ctx context.Context, d agentpath.Dirs, mint *local) error {
 			return nil
 		}
 		if time.Now().After(deadline) || ctx.Err() != nil {
-			return fault.New(fault.NotYet, "not_started", "the service was started, but agentd is not responding: %w", err).WithHint(reinstallHint)
+			return fault.New(fault.NotYet, "not_started", "the service was started, but agentd is not responding: %w", err).WithHint("%s", repairHint(d))
 		}
 		select {
 		case <-ctx.Done():
 		case <-again:
 			// Right after a stop, the service manager can still consider the service running, and ignore the start.
 			if !locked(d.Data) {
-				if err := startService(ctx, d); err != nil {
+				if err := startService(ctx, d, false); err != nil {
 					return err
 				}
 			}

@@ -19,6 +19,7 @@ import (
 type updateOptions struct {
 	signedBy    string
 	noDowngrade bool
+	overwrite   bool
 	stayUp      time.Duration
 	losses      artifact.Losses
 }
@@ -41,6 +42,7 @@ order; its own session does not count.`,
 			command.Bool(&opts.noDowngrade, "no-downgrade", "reject a version that is older than the running one"),
 			command.Strings(&opts.losses.Remove, "remove-plugin", "accept a bundle without the plugin `KIND-NAME`"),
 			command.Strings(&opts.losses.Downgrade, "downgrade-plugin", "accept an older version of the plugin `KIND-NAME`"),
+			command.Bool(&opts.overwrite, "overwrite-service-files", "replace edited service files, and keep a backup"),
 			command.Duration(&opts.stayUp, "stay-up", 0, "roll back unless the new version keeps running for `D`")),
 		Run: inInstallation(opts.run)}
 }
@@ -49,7 +51,7 @@ func (opts *updateOptions) run(ctx context.Context, c *command.Call, d agentpath
 	if err := opts.losses.Check(); err != nil {
 		return err
 	}
-	args := append(opts.losses.Args(), "--artifact-signers", filepath.Join(d.Data, enroll.SignersFile),
+	args := append(opts.losses.Args(), "--artifact-signers", filepath.Join(d.Data, enroll.SignersFile), "--overwrite-service-files="+strconv.FormatBool(opts.overwrite),
 		"--signed-by", opts.signedBy, "--no-downgrade="+strconv.FormatBool(opts.noDowngrade), "--stay-up", opts.stayUp.String(), "update", c.Arg(0))
 	doc, err := maintain(ctx, c, d, args...)
 	return c.Show(doc, err, func() error {

@@ -143,6 +143,15 @@ func refused(err error) bool {
 	return false
 }
 
+// matchesWhileDown reports whether an operation may repair the agent although match has failed with err. An agent that
+// a user stopped stays stopped (R29).
+func (m *linked) matchesWhileDown(ctx context.Context, err error) bool {
+	if refused(err) || m.inst.Found.Latched || ctx.Err() != nil {
+		return false
+	}
+	return m.matchOnDisk(ctx) == nil
+}
+
 // matchOnDisk is the fallback for match when agentd does not answer. It checks that the account owns the
 // credential file, and that the file contains the linked machine's ID.
 func (m *linked) matchOnDisk(ctx context.Context) error {

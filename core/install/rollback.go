@@ -21,10 +21,7 @@ func (e *Env) Rollback(ctx context.Context, l sshlink.Link) (*wire.Install, erro
 	defer disconnect()
 	change := steps.VersionChange{Progress: m.progress, Inst: m.inst}
 	if _, err := m.match(ctx); err != nil {
-		if refused(err) || ctx.Err() != nil {
-			return doc, err
-		}
-		if m.matchOnDisk(ctx) != nil {
+		if !m.matchesWhileDown(ctx, err) {
 			return doc, err
 		}
 		change.AgentDown = true

@@ -15,7 +15,8 @@ import (
 )
 
 // Update installs the workstation's agent and plugins on a machine. The old version is kept for Rollback, and is
-// restored automatically if the new version fails to complete a check.
+// restored automatically if the new version fails to complete a check. If agentd does not answer, Update
+// identifies the machine by its credential file, and restarts agentd through the service manager.
 func (e *Env) Update(ctx context.Context, l sshlink.Link) (*wire.Install, error) {
 	m := e.newLinked(l)
 	doc := m.progress.Doc
@@ -24,8 +25,12 @@ func (e *Env) Update(ctx context.Context, l sshlink.Link) (*wire.Install, error)
 		return doc, err
 	}
 	defer disconnect()
+	update := steps.RequestedUpdate
 	if _, err := m.match(ctx); err != nil {
-		return doc, err
+		if _, down := m.inst.Status(ctx); down == nil || !m.matchesWhileDown(ctx, err) {
+			return doc, err
+		}
+		update = steps.RepairingUpdate
 	}
 	recipe, err := e.Artifacts.WithAll(m.inst.Facts.GOOS, m.inst.Facts.GOARCH, e.Losses.Remove...)
 	if err != nil {
@@ -38,7 +43,10 @@ func (e *Env) Update(ctx context.Context, l sshlink.Link) (*wire.Install, error)
 	if err != nil {
 		return doc, err
 	}
-	changed, err := steps.RequestedUpdate(m.progress, m.inst, art).Run(ctx)
+	changed, err := update(m.progress, m.inst, art).Run(ctx)
+	if err != nil {
+		return doc, m.inst.SuggestOverwrite(ctx, err)
+	}
 	if changed {
 		err = m.recordVersion(ctx, art.ID)
 	}

@@ -113,7 +113,7 @@ chroot /mnt sh /opt/fleet-join.sh --at-boot --service-manager runit --serial-com
 		t.Errorf("got %+v", b)
 	}
 
-	t.Log("an edited script stays until it is moved away")
+	t.Log("an edited script stays until the user asks to overwrite it")
 	w.sh(h, "root", "echo '# mine' >>"+script)
 	w.installRunit("4.0.0")
 	w.must("fleet", "update", "box", "--or-order")
@@ -124,10 +124,12 @@ chroot /mnt sh /opt/fleet-join.sh --at-boot --service-manager runit --serial-com
 		}
 		return nil
 	})
-	w.sh(h, "root", "mv "+script+" /root/")
-	w.must("fleet", "restart", "box", "--or-order")
-	w.nothing(h, "root", "ls "+script+" 2>&1 >/dev/null")
+	r := w.fails(0, "the edits are saved in", "update", "box", "--overwrite-service-files", "--or-order")
+	if strings.Contains(r.err, "\n\n") {
+		t.Errorf("want no blank lines, got %s", r)
+	}
 	hasScript("4.0.0")
+	w.sh(h, "root", "grep -x '# mine' /var/lib/fleet-agent/root/service-backups/run.*")
 	w.awaitNoBlocker("box", wire.CodeServiceOutdated)
 
 	w.must("fleet", "uninstall", "box", "--or-order")
@@ -142,7 +144,8 @@ func TestRunitTemplateOverSSH(t *testing.T) { // R4, R29, R40
 	w.allowSudo(h)
 	w.installRunit("1.0.0")
 	said := w.must("fleet", "plugin", "test", "runit", "--host", "dana@"+h.Addr(), "-i", w.lab.KeyPath(), "--fingerprint", w.fingerprint(h))
-	w.wantSequence(said, "ok      the guard runs before each start", "ok      sessions survive a restart", "ok      the service does not start while the latch exists")
+	w.wantSequence(said, "ok      the guard runs before each start", "ok      sessions survive a restart",
+		"ok      the service restarts after a crash", "ok      the service does not start while the latch exists")
 	if agent := w.install(h, "dana", "box", "--scope", "system").Machine.Agent; agent.ServiceManager != "runit" {
 		t.Fatalf("want the service manager runit, got %+v", agent)
 	}
@@ -162,16 +165,29 @@ func TestRunitTemplateOverSSH(t *testing.T) { // R4, R29, R40
 	w.must("fleet", "update", "box")
 	w.sh(h, "root", lastLine+" | grep 2.0.0")
 
-	t.Log("root does not run the machine's copy of version 1")
+	t.Log("a rollback restores root's copy of version 1")
+	w.must("fleet", "rollback", "box")
+	w.sh(h, "root", lastLine+" | grep 1.0.0")
+
+	t.Log("without that copy, root does not run the machine's plugin")
+	w.must("fleet", "update", "box")
+	w.sh(h, "root", "rm /var/lib/fleet-agent-service/*")
 	w.fails(0, "only root can change them", "rollback", "box")
 	w.sh(h, "root", lastLine+" | grep 2.0.0")
+
+	t.Log("a broken script's error reaches the user and the log")
+	w.installTemplate("fleet-service-runit", "3.0.0", "Content: script", `Content: append(script[:10], "echo no licence >&2; exit 1\n"...)`)
+	w.fails(1, "the start script prints: no licence", "update", "box")
+	if log := w.must("fleet", "logs", "box", "-n", "200"); !strings.Contains(log, "no licence") || strings.Contains(log, "plugin process exited") {
+		t.Errorf("want the script's error and no normal exits of plugins, got %s", log)
+	}
 
 	t.Log("uninstall finds the service although the agent's files are gone")
 	w.must("fleet", "stop", "box")
 	w.nothing(h, "root", "pgrep -x agentd")
 	w.sh(h, "root", "rm -rf /var/lib/fleet-agent")
 	w.must("fleet", "uninstall", "box")
-	w.nothing(h, "root", "find /etc/sv /var/service -name 'fleet-*'; pgrep -ax agentd")
+	w.nothing(h, "root", "find /etc/sv /var/service /var/lib -maxdepth 1 -name 'fleet-*'; pgrep -ax agentd")
 }
 
 func TestServiceFilesFollowTheVersion(t *testing.T) { // R4

@@ -53,7 +53,7 @@ var (
 		`(team init|team forget|--each|=VERSION|init --data|export --data) DIR|(install|link \S+|--host) HOST`)
 	// filledLater has the sources whose word MACHINE passes through fault.ForMachine or command.App.Guesses.
 	filledLater = []string{"agentd/", "plugins/", "core/cli/guesses.go", "core/workstation/batch/each.go", "core/remote/fanout/fanout.go",
-		"core/install/steps/serviceplan.go", "core/install/steps/servicerecovery.go", "planed/machine/blockers.go"}
+		"core/install/steps/serviceplan.go", "core/install/steps/servicerecovery.go", "core/install/servicestate/", "planed/machine/blockers.go"}
 )
 
 // unfilled returns the first command in a message that has a word which the program should have filled in, or "".

@@ -3,7 +3,10 @@ package agent
 import (
 	"context"
 	"fmt"
+	"strings"
 
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/invocation/factory"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/remote/fanout"
@@ -39,6 +42,9 @@ func changeStateOf(ctx context.Context, one *fanout.One, via reach.Reach, change
 	}
 	defer agent.Close()
 	status, err := change(ctx, agent)
+	if f := fault.Of(err); f != nil && strings.Contains(f.Hint, " MACHINE") {
+		err = f.WithHint("%s", fault.ForMachine(f.Hint, command.Quote(one.Label())))
+	}
 	if err != nil {
 		return fanout.Outcome{}, err
 	}

@@ -21,6 +21,7 @@ import (
 type updateOptions struct {
 	wait       bool
 	yes        bool
+	overwrite  bool
 	timeout    time.Duration
 	timeoutSet bool
 	stayUp     time.Duration // how long a new version must run; 0 without --canary and --max-failed
@@ -61,6 +62,10 @@ The update includes the probes and service managers that you added with fleet pl
 which case your key signs the artifact. If the machine has a plugin that is missing or older on
 your workstation, fleet refuses to update it unless you name that plugin in a flag.
 
+Over SSH, an update also repairs an agent that is down, unless a user stopped it. Service files
+that you edited stay as they are, unless you pass --overwrite-service-files. If the agent cannot
+check in without your edits, fleet restores them.
+
 --dry-run shows each machine's current and target version. If the update would downgrade a
 machine, fleet prints a warning and, on a terminal, asks for confirmation.
 
@@ -74,6 +79,7 @@ fleet also updates machines automatically: see fleet help updates.`,
 			command.Bool(&opts.yes, "yes", "downgrade without prompting"),
 			command.Strings(&opts.losses.Remove, "remove-plugin", "remove the plugin `KIND-NAME` from the machines"),
 			command.Strings(&opts.losses.Downgrade, "downgrade-plugin", "allow an older version of the plugin `KIND-NAME`"),
+			command.Bool(&opts.overwrite, "overwrite-service-files", "replace edited service files, and keep a backup"),
 			command.Duration(&opts.timeout, "timeout", 5*time.Minute, "with --wait, give up after `D`; 0 means no limit").SetAnywhere(&opts.timeoutSet),
 			command.Duration(&opts.stayUp, "test-stay-up", time.Minute, "for test labs: replace the minute with `D`").Hidden(),
 		}),
@@ -105,6 +111,7 @@ func (opts *updateOptions) run(ctx context.Context, e *installenv.Env, c *factor
 
 func (opts *updateOptions) update(ctx context.Context, in *install.Env, link localstate.Link) (*wire.Install, error) {
 	in.StayUp = opts.stayUp
+	in.OverwriteServiceFiles = opts.overwrite
 	in.Losses = opts.losses
 	if !opts.wait {
 		return in.Update(ctx, link)

@@ -6,6 +6,8 @@ import (
 	"strings"
 
 	"fleet.example/fleet/core/cli/support/agentmaint"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/tooold"
 	"fleet.example/fleet/core/install/addplugins"
 	"fleet.example/fleet/core/install/artifact"
 	"fleet.example/fleet/core/protocol/wire"
@@ -18,9 +20,13 @@ func (p *updatePlan) AsOrder(agent wire.MachineAgent) (agentmaint.Order, error) 
 	if err != nil {
 		return agentmaint.Order{}, err
 	}
+	if p.opts.overwrite && artifact.Newer(step.to.Version, agent.Version) { // the installed agent runs the order, and may not know the flag
+		return agentmaint.Order{}, fault.New(fault.Refused, tooold.CodeAgent, "only an up-to-date agent can overwrite service files through an order").
+			WithHint("run the update without --overwrite-service-files first")
+	}
 	var order agentmaint.Order
 	mayRemove := !reportsPlugins(agent) && len(p.opts.losses.Remove) > 0
-	if len(step.changes()) == 0 && !mayRemove {
+	if len(step.changes()) == 0 && !mayRemove && !p.opts.overwrite {
 		order.Needless = "already runs " + step.to.String()
 	}
 	if order.Needless != "" && !agentmaint.IsNewAgent(agent) {
@@ -53,6 +59,9 @@ func (p *updatePlan) complete(order *agentmaint.Order, agent wire.MachineAgent, 
 	args := []string{"--signed-by", string(p.artifacts.Signers.For(art).Format())}
 	if !step.downgrades() {
 		args = append(args, "--no-downgrade")
+	}
+	if p.opts.overwrite {
+		args = append(args, "--overwrite-service-files")
 	}
 	if reportsPlugins(agent) {
 		args = append(args, p.opts.losses.Args()...)

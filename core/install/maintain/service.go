@@ -52,6 +52,7 @@ func ServiceMain(args []string, version string, openLog func(data string) io.Wri
 	f.StringVar(&step.Dirs.Runtime, "runtime", "", "absolute path of the `directory` of the agent's sockets")
 	f.StringVar(&req.Manager, "manager", "", "switch to the service manager with this `name`")
 	f.BoolVar(&req.Unattended, "unattended", false, "change nothing without a recovery service")
+	f.BoolVar(&req.Overwrite, "overwrite", false, "replace edited files, and keep backups")
 	f.BoolVar(&step.Retry, "retry", false, "catch up even if an earlier attempt failed")
 	if f.Parse(args) != nil || !filepath.IsAbs(step.Dirs.Data) || !filepath.IsAbs(step.Dirs.Runtime) {
 		return fault.Usage

@@ -228,7 +228,7 @@ func (s *Service) Register(ctx context.Context, version string, before *wire.Ser
 	}
 	r.Caveats = slices.Clone(rendered.Caveats)
 	for _, file := range kept {
-		r.Caveats = append(r.Caveats, "left "+file+" unchanged; to replace it, move it out of the way and install again")
+		r.Caveats = append(r.Caveats, "left "+file+" unchanged; to replace it, run fleet update with --overwrite-service-files")
 	}
 	if r.Changed || !r.Before.AtBoot {
 		err := s.Manager.Enable(ctx, s.Host, s.Spec)

@@ -57,6 +57,17 @@ func (s State) Edited(path string, content []byte) bool {
 	return known && !slices.Contains(s.Written, Of(path, content))
 }
 
+// OverwriteHint returns the hint for an agent that does not start under an edited file, or "" if no file is edited. It
+// names the machine with the placeholder of fault.ForMachine.
+func (s State) OverwriteHint(read func(path string) ([]byte, error)) string {
+	for _, w := range s.Written {
+		if content, _ := read(w.Path); len(content) > 0 && s.Edited(w.Path, content) {
+			return "to replace the edited " + w.Path + " and keep a backup, run: fleet update MACHINE --overwrite-service-files"
+		}
+	}
+	return ""
+}
+
 // Parse returns the zero State for a damaged file, which is then treated like a missing one.
 func Parse(b []byte) State {
 	var s State

@@ -64,12 +64,17 @@ func (inst *Installation) RaiseLimits(ctx context.Context, s *osservice.Service)
 	return true, s.Manager.Reload(ctx, s.Host, s.Spec)
 }
 
-// removeLimits removes the drop-in, and its directory if that is empty.
+// removeLimits removes the drop-in.
 func (inst *Installation) removeLimits(ctx context.Context) error {
 	file := limitsFile(inst.Record)
 	if file == "" {
 		return nil
 	}
+	return inst.removeAsRoot(ctx, file)
+}
+
+// removeAsRoot removes a file, and its directory if that is empty.
+func (inst *Installation) removeAsRoot(ctx context.Context, file string) error {
 	if _, err := inst.Remote.RunOK(ctx, true, hostshell.Script{Args: []string{file}, Body: `rm -f -- "$1" && { rmdir -- "${1%/*}" 2>/dev/null || true; }`}); err != nil {
 		return fmt.Errorf("cannot remove %s on the machine: %w", file, err)
 	}

@@ -27,10 +27,11 @@ type Local struct {
 	// Losses has the plugins that Update may remove or downgrade.
 	Losses artifact.Losses
 	// The other fields have the same meaning as in Env.
-	StayUp time.Duration
-	Launch func(ctx context.Context, name string) (osservice.Manager, error)
-	Report func(wire.Step)
-	Notef  func(format string, args ...any)
+	StayUp                time.Duration
+	OverwriteServiceFiles bool
+	Launch                func(ctx context.Context, name string) (osservice.Manager, error)
+	Report                func(wire.Step)
+	Notef                 func(format string, args ...any)
 }
 
 // open runs the step "lock": it finds the installation, and calls lockAndRead() on it. If the step succeeds, the
@@ -75,7 +76,7 @@ func (l Local) find(ctx context.Context, env *Setup) (*Installation, error) {
 }
 
 func (l Local) newProgress() *Progress {
-	env := &Setup{StayUp: l.StayUp, Launch: l.Launch, Report: l.Report, Notice: func(string, ...any) {}}
+	env := &Setup{StayUp: l.StayUp, OverwriteServiceFiles: l.OverwriteServiceFiles, Launch: l.Launch, Report: l.Report, Notice: func(string, ...any) {}}
 	env.Verbosef = l.Notef
 	env.Warnf = l.Notef
 	return env.NewProgress("")
@@ -127,7 +128,7 @@ func (l Local) update(ctx context.Context, p *Progress, art *artifact.Artifact) 
 	switch {
 	case err != nil:
 	case st == nil:
-		_, err = repairingUpdate(p, inst, art).Run(ctx)
+		_, err = RepairingUpdate(p, inst, art).Run(ctx)
 	case l.NoDowngrade && artifact.Newer(st.Version, art.Manifest.Version):
 		err = fault.New(fault.Refused, "downgrade", "the agent keeps version %s, because %s is older", st.Version, art.Manifest.Version)
 	default:

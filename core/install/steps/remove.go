@@ -127,6 +127,9 @@ func (inst *Installation) Unregister(ctx context.Context) (bool, string, error) 
 	if err := inst.removeLimits(ctx); err != nil {
 		return false, "", err
 	}
+	if err := inst.removeRootCopies(ctx); err != nil {
+		return false, "", err
+	}
 	for _, f := range rendered.Files {
 		if err := inst.Remote.Remove(ctx, f.Owner == "root", f.Path); err != nil {
 			return false, "", err

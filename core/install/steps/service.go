@@ -1,19 +1,26 @@
 package steps
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
 	"path"
 	"slices"
+	"strings"
 	"time"
+
+	"github.com/hashicorp/go-hclog"
 
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/install/osservice"
 	"fleet.example/fleet/core/install/servicestate"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/agentpath"
 	"fleet.example/fleet/core/system/hostshell"
+	"fleet.example/fleet/core/text/printable"
+	"fleet.example/fleet/plugins/sdk"
 )
 
 // Service files are part of a version. Install, update and rollback bring them in line with ApplyService.
@@ -25,11 +32,13 @@ import (
 //   - Before it writes a file, it saves the old ones in a journal and starts a second service, which the old plugin has
 //     rendered. That service undoes the change if the step is killed or the power is cut. An unattended step changes
 //     nothing without it.
-//   - It leaves a file alone that neither matches a recorded hash nor the output of a plugin on the machine.
+//   - It leaves a file alone that neither matches a recorded hash nor the output of a plugin on the machine, unless the
+//     user asks to overwrite it. Then it keeps a backup, and a failure restores the edited file.
 //   - The account can write the plugins and the journal. So if the files belong to root and the agent does not, the
-//     step runs on the workstation instead, with the workstation's plugin and through sudo.
+//     step runs on the workstation instead, with the workstation's plugin and through sudo. It keeps a root-owned
+//     copy of the old files, for a rollback and for the update that follows an interruption.
 //
-// Whenever the old files stay, the agent reports the warning wire.CodeServiceOutdated.
+// If the old files stay and differ in their essence, the agent reports the warning wire.CodeServiceOutdated.
 
 // ServiceVerb is the argument that makes fleet-plugins run the step.
 const ServiceVerb = "service"
@@ -45,6 +54,7 @@ type ServiceRequest struct {
 	Version    string // the content hash of the version that has the plugin
 	Manager    string // the service manager to switch to, or ""
 	Unattended bool   // no user can log in and repair the machine
+	Overwrite  bool   // replace edited files
 }
 
 // ServiceOutcome is the result of the step. fleet-plugins prints it for the installers of other versions, so it may only
@@ -52,6 +62,7 @@ type ServiceRequest struct {
 type ServiceOutcome struct {
 	Applied  bool          `json:"applied,omitempty"`  // the agent restarted under new files
 	Outdated *wire.Blocker `json:"outdated,omitempty"` // why the old files stay
+	Backups  []string      `json:"backups,omitempty"`  // the copies of the edited files that were overwritten
 	// NeedsWorkstation means that the machine may not or cannot run the plugin for this change.
 	NeedsWorkstation bool                   `json:"needs_workstation,omitempty"`
 	Wanted           []servicestate.Written `json:"wanted,omitempty"` // the version's files, if the machine has the plugin
@@ -99,8 +110,11 @@ func (inst *Installation) ApplyService(ctx context.Context, req ServiceRequest, 
 		return ServiceOutcome{}, nil
 	}
 	local, isLocal := inst.Conn.(localConnection)
-	unattended := fmt.Sprintf("--unattended=%t", local.session != "")
-	outcome, err := inst.runServiceStep(ctx, req.Version+" "+fallback, unattended, "--manager", req.Manager, "apply", req.Version)
+	args := []string{fmt.Sprintf("--unattended=%t", local.session != ""), "--manager", req.Manager}
+	if req.Overwrite { // older versions reject the flag
+		args = append(args, "--overwrite")
+	}
+	outcome, err := inst.runServiceStep(ctx, req.Version+" "+fallback, append(args, "apply", req.Version)...)
 	if err == nil && outcome.NeedsWorkstation && !isLocal {
 		outcome, err = inst.applyFromWorkstation(ctx, req, outcome)
 	}
@@ -131,16 +145,36 @@ func (inst *Installation) applyFromWorkstation(ctx context.Context, req ServiceR
 		}
 		return ServiceOutcome{}, err
 	}
-	if onMachine.Wanted != nil && !slices.Equal(onMachine.Wanted, osservice.Hashes(change.next.Files)) {
-		return onMachine, nil // the workstation has another version of the plugin
+	var err error
+	if change.copies, err = inst.readRootCopies(ctx); err != nil {
+		return ServiceOutcome{}, err
 	}
-	return change.run(ctx)
+	otherPlugin := onMachine.Wanted != nil && !slices.Equal(onMachine.Wanted, osservice.Hashes(change.next.Files))
+	if otherPlugin && !change.useRootCopy(onMachine.Wanted) {
+		return onMachine, nil
+	}
+	outcome, err := change.run(ctx)
+	if err != nil {
+		inst.logFailure(ctx, err)
+	}
+	return outcome, err
+}
+
+// logFailure adds the error of a step on the workstation to the agent's log, as the step on the machine does itself.
+func (inst *Installation) logFailure(ctx context.Context, failure error) {
+	var entry bytes.Buffer
+	log := hclog.New(&hclog.LoggerOptions{Name: "agentd.service", Output: printable.Lines(&entry)})
+	log.Error("cannot update the service files", "error", failure)
+	script := hostshell.Script{Body: `umask 077; cat >>"$1"`, Args: []string{path.Join(inst.Dirs.Data, agentpath.LogFile)}, Input: entry.Bytes()}
+	if _, err := inst.Remote.RunOK(ctx, false, script); err != nil {
+		inst.env.Verbosef("cannot write the agent's log: %v", err)
+	}
 }
 
 // applyService runs ApplyService as a step. It lists the step only if there was something to do.
 func (c VersionChange) applyService(ctx context.Context, version, fallback string) (applied bool, err error) {
 	begin := time.Now()
-	outcome, err := c.Inst.ApplyService(ctx, ServiceRequest{Version: version}, fallback)
+	outcome, err := c.Inst.ApplyService(ctx, ServiceRequest{Version: version, Overwrite: c.Inst.env.OverwriteServiceFiles}, fallback)
 	step := wire.Step{Name: StepService, Status: wire.StepOK, MS: time.Since(begin).Milliseconds()}
 	switch {
 	case err != nil:
@@ -149,6 +183,8 @@ func (c VersionChange) applyService(ctx context.Context, version, fallback strin
 	case outcome.Outdated != nil:
 		step.Status = wire.StepWarn
 		step.Detail = "kept the old service files"
+	case len(outcome.Backups) > 0:
+		step.Detail = "restarted with new service files; the edits are saved in " + strings.Join(outcome.Backups, " and ")
 	case outcome.Applied:
 		step.Detail = "restarted with new service files"
 	default:
@@ -156,6 +192,19 @@ func (c VersionChange) applyService(ctx context.Context, version, fallback strin
 	}
 	c.Progress.add(step)
 	return outcome.Applied, err
+}
+
+// SuggestOverwrite adds a hint to a failed update if the agent is down and one of its service files is edited.
+func (inst *Installation) SuggestOverwrite(ctx context.Context, failure error) error {
+	if _, err := inst.Status(ctx); err == nil || inst.env.OverwriteServiceFiles {
+		return failure
+	}
+	state, _ := osservice.ReadState(ctx, inst.Remote, inst.Dirs.Data)
+	hint := state.OverwriteHint(func(path string) ([]byte, error) { return osservice.ReadFile(ctx, inst.Remote, sdk.File{Path: path}) })
+	if hint == "" {
+		return failure
+	}
+	return fault.Of(failure).WithHint("%s", fault.ForMachine(printable.Line(hint), inst.Machine))
 }
 
 // undoInterruptedChange removes the recovery service that an interrupted step may have left.

@@ -1,6 +1,7 @@
 package steps
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -13,6 +14,7 @@ import (
 	"fleet.example/fleet/core/install/osservice"
 	"fleet.example/fleet/core/install/servicestate"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/hostshell"
 	"fleet.example/fleet/plugins/sdk"
 )
 
@@ -37,30 +39,70 @@ func (c *serviceChange) run(ctx context.Context) (ServiceOutcome, error) {
 		why = cmp.Or(c.unwritable(ctx), why)
 	}
 	if why != nil {
+		why = c.unlessMinor(why)
 		outcome := ServiceOutcome{Outdated: why, NeedsWorkstation: c.inst.lacksRoot(), Wanted: applied.Written, Ours: c.ours}
 		return outcome, c.keep(ctx, why)
 	}
+	backups, err := c.backUpEdits(ctx)
+	if err != nil {
+		return ServiceOutcome{}, err
+	}
 	var j *journal
-	if !c.remote {
-		var err error
+	if c.remote {
+		if err := c.secureOldFiles(ctx); err != nil {
+			return ServiceOutcome{}, err
+		}
+	} else {
 		if j, err = c.startRecovery(ctx); err != nil {
 			return ServiceOutcome{}, err
 		}
 		if j.unprotected != nil && c.req.Unattended {
-			why := outdated("nothing could restore them after a power cut: "+j.unprotected.Error(), updateOverSSH)
+			why := c.unlessMinor(outdated("nothing could restore them after a power cut: "+j.unprotected.Error(), updateOverSSH))
 			return ServiceOutcome{Outdated: why}, errors.Join(c.keep(ctx, why), c.closeJournal(ctx, j))
 		}
 	}
 	failure := c.try(ctx, applied)
 	if failure == nil {
-		return ServiceOutcome{Applied: true}, c.closeJournal(ctx, j)
+		return ServiceOutcome{Applied: true, Backups: backups}, c.closeJournal(ctx, j)
 	}
 	ctx = context.WithoutCancel(ctx)
+	if printed := c.startScriptError(ctx); printed != "" {
+		failure = fmt.Errorf("%w\nthe start script prints: %s", failure, printed)
+	}
 	if err := c.restore(ctx); err != nil { // the journal stays, so the recovery service tries again
 		return ServiceOutcome{}, fmt.Errorf("the new service files do not work: %w\ncannot restore the old ones: %w", failure, err)
 	}
 	failure = fmt.Errorf("restored the old service files, because the new ones do not work: %w", failure)
 	return ServiceOutcome{}, errors.Join(failure, c.closeJournal(ctx, j))
+}
+
+// trialScript runs the start script $1 for two seconds, and prints the end of its output.
+const trialScript = `{ "$1" </dev/null 2>&1 & sleep 2; kill $! 2>/dev/null; } | tail -c 1000`
+
+// startScriptError returns what a new start script prints before it redirects its output. Supervisors such as runit and
+// s6 keep no log of that. They are already running the script in a loop, so one more run does no harm.
+func (c *serviceChange) startScriptError(ctx context.Context) string {
+	if _, err := c.inst.Status(ctx); err == nil {
+		return ""
+	}
+	for _, f := range c.next.Files {
+		isScript := f.Mode&0o100 != 0 && bytes.HasPrefix(f.Content, []byte("#!/bin/sh\n"))
+		startsAgent := len(c.next.Files) == 1 || bytes.Contains(f.Content, []byte(c.next.Spec.Argv[0]))
+		takesVerbs := slices.Contains(c.next.Record.Start, f.Path)
+		if isScript && startsAgent && !takesVerbs {
+			out, _ := c.inst.Remote.RunOK(ctx, f.Owner == "root", hostshell.Script{Body: trialScript, Args: []string{f.Path}, Timeout: 10 * time.Second})
+			return string(bytes.TrimSpace(out))
+		}
+	}
+	return ""
+}
+
+// unlessMinor returns the warning, or nil if the machine loses nothing essential by keeping its old files.
+func (c *serviceChange) unlessMinor(why *wire.Blocker) *wire.Blocker {
+	if c.minor {
+		return nil
+	}
+	return why
 }
 
 // keep records why the old files stay. It puts back any that were moved away, so that the agent starts at the next boot.
@@ -73,6 +115,9 @@ func (c *serviceChange) keep(ctx context.Context, why *wire.Blocker) error {
 	state := c.state
 	state.Version = c.req.Version
 	state.Outdated = why
+	if len(state.Written) == 0 { // the plugin of a released install will be pruned
+		state.Written = osservice.Hashes(c.base)
+	}
 	return c.inst.writeServiceState(ctx, state)
 }
 

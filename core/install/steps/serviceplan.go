@@ -36,6 +36,7 @@ type serviceChange struct {
 	versions []string // the versions that may have written the old files; the last one is req.Version
 	remote   bool     // the step runs on the workstation, and must not trust the data directory
 	ours     []servicestate.Written
+	copies   []rootCopy // only if remote
 
 	// Set by render.
 	state          servicestate.State
@@ -44,6 +45,8 @@ type serviceChange struct {
 
 	// Set by compare.
 	old     layout
+	base    []sdk.File // what the old plugin renders, if that is known
+	minor   bool       // the files differ, but not in their essence
 	edited  []string   // files that differ between the versions, and that an administrator changed
 	foreign bool       // one of them belongs to another installation in a shared home
 	missing []sdk.File // old files that are not on the disk
@@ -136,7 +139,11 @@ func (c *serviceChange) findOld(ctx context.Context) (layout, error) {
 		}
 		l.Files = rendered.Files
 		c.ours = append(c.ours, osservice.Hashes(l.Files)...)
-		if !differ || slices.Equal(osservice.Hashes(l.Files), c.state.Written) {
+		wroteFiles := !differ || slices.Equal(osservice.Hashes(l.Files), c.state.Written)
+		if wroteFiles || (c.base == nil && len(c.state.Written) == 0) {
+			c.base = l.Files
+		}
+		if wroteFiles {
 			return l, nil
 		}
 		best = &l
@@ -176,13 +183,15 @@ func (c *serviceChange) compare(ctx context.Context) (err error) {
 	if err := read(c.old.Files); err != nil {
 		return err
 	}
-	plan := planFiles(c.old.Files, c.next.Files, onDisk, c.state.Written, c.ours)
+	history := fileHistory{written: c.state.Written, ours: c.ours, base: c.base}
+	plan := planFiles(c.old.Files, c.next.Files, onDisk, history, c.req.Overwrite)
 	c.old.Files = plan.old
 	c.next.Files = plan.next
 	c.edited = plan.edited
 	c.foreign = slices.ContainsFunc(c.edited, func(path string) bool { return osservice.NamesOtherInstallation(onDisk[path], c.inst.Dirs.Data) })
 	c.missing = slices.DeleteFunc(slices.Clone(plan.old), func(f sdk.File) bool { return len(onDisk[f.Path]) > 0 })
 	c.differs = mustRestart || plan.differs
+	c.minor = !mustRestart && !plan.matters
 	return nil
 }
 
@@ -208,14 +217,40 @@ type filePlan struct {
 	old, next []sdk.File // an edited file that the new version does not change has no Content in either
 	edited    []string   // the edited files that the change would overwrite or remove
 	differs   bool
+	matters   bool // a file differs in its essence
 }
 
-// planFiles decides what happens to each file. `written` is what fleet last wrote, and `ours` is what else it may have
-// written. A file that is missing or empty was not edited.
-func planFiles(old, next []sdk.File, onDisk map[string][]byte, written, ours []servicestate.Written) (p filePlan) {
+// fileHistory is what is known about the origin of the files on the disk.
+type fileHistory struct {
+	written []servicestate.Written // what fleet last wrote
+	ours    []servicestate.Written // what else it may have written
+	base    []sdk.File             // what the old plugin renders
+}
+
+// unchanged reports whether f is, in its essence, the file that an administrator's edit started from.
+func (h fileHistory) unchanged(f sdk.File) bool {
+	isSame := func(b sdk.File) bool { return b.Path == f.Path && essence(b.Content) == essence(f.Content) }
+	return slices.Contains(h.written, servicestate.Of(f.Path, f.Content)) || slices.ContainsFunc(h.base, isSame)
+}
+
+// essence returns a service file without fleet's header and the task limit. The agent works without either, so a
+// machine that cannot get a change to them does not warn.
+func essence(content []byte) string {
+	var b strings.Builder
+	for line := range strings.Lines(string(content)) {
+		if !strings.HasPrefix(line, "# Written by fleet.") && !strings.HasPrefix(line, "TasksMax=") {
+			b.WriteString(line)
+		}
+	}
+	return b.String()
+}
+
+// planFiles decides what happens to each file. A file that is missing or empty was not edited. With `overwrite`, an
+// edited file is replaced even if the version does not change it.
+func planFiles(old, next []sdk.File, onDisk map[string][]byte, h fileHistory, overwrite bool) (p filePlan) {
 	isEdited := func(path string) bool {
 		have := servicestate.Of(path, onDisk[path])
-		return len(onDisk[path]) > 0 && !slices.Contains(written, have) && !slices.Contains(ours, have)
+		return len(onDisk[path]) > 0 && !slices.Contains(h.written, have) && !slices.Contains(h.ours, have)
 	}
 	untouched := map[string]bool{}
 	for _, f := range next {
@@ -223,11 +258,13 @@ func planFiles(old, next []sdk.File, onDisk map[string][]byte, written, ours []s
 		case bytes.Equal(onDisk[f.Path], f.Content):
 		case !isEdited(f.Path):
 			p.differs = true
-		case slices.Contains(written, servicestate.Of(f.Path, f.Content)):
+			p.matters = p.matters || essence(onDisk[f.Path]) != essence(f.Content)
+		case h.unchanged(f) && !overwrite:
 			untouched[f.Path] = true
 			f.Content = nil
 		default:
 			p.differs = true
+			p.matters = true
 			p.edited = append(p.edited, f.Path)
 		}
 		p.next = append(p.next, f)
@@ -235,6 +272,7 @@ func planFiles(old, next []sdk.File, onDisk map[string][]byte, written, ours []s
 	for _, f := range old {
 		if !hasPath(next, f.Path) {
 			p.differs = true
+			p.matters = true
 			if isEdited(f.Path) {
 				p.edited = append(p.edited, f.Path)
 			}
@@ -258,7 +296,7 @@ func outdated(why, remedy string) *wire.Blocker {
 const (
 	updateOverSSH   = "to apply the new ones, run over SSH: fleet update MACHINE; or run the bundle on the machine: sh fleet-join.sh"
 	updateWithSudo  = "to apply the new ones, let %s use sudo without a password, install this version of the plugin on your workstation, and run over SSH: fleet update MACHINE"
-	moveEditsAway   = "to apply the new ones, move the file away and run: fleet update MACHINE"
+	overwriteEdits  = "to back up the edits and try the new ones, run: fleet update MACHINE --overwrite-service-files --or-order"
 	updateWhenFixed = "read the cause with fleet logs MACHINE, then run fleet update MACHINE with a version that works"
 )
 
@@ -274,10 +312,8 @@ func (c *serviceChange) limit(sessions int) *wire.Blocker {
 		return outdated("a restart by "+c.next.Record.Manager+" would kill the running sessions", "when they have exited, "+updateOverSSH)
 	case c.foreign:
 		return outdated("another host that shares the home directory wrote "+c.edited[0], "to give this host its own service, run fleet install for it again")
-	case len(c.edited) > 0 && c.remote: // these come last, so that nobody removes a file that fleet cannot replace
-		return outdated(c.describeEdits(), moveEditsAway)
-	case len(c.edited) > 0:
-		return outdated(c.describeEdits(), moveEditsAway+"; without SSH, run: fleet restart MACHINE --or-order")
+	case len(c.edited) > 0 && !c.req.Overwrite: // this comes last, because the flag overcomes none of the others
+		return outdated(c.describeEdits(), overwriteEdits)
 	}
 	return nil
 }

@@ -42,9 +42,32 @@ func TestEditedServiceFileIsNeverReplaced(t *testing.T) { // R4
 		{"dropped by the version", "v1", "v1", "", true, false, "v1"},
 		{"edited and dropped", "mine", "v1", "", true, true, "mine"},
 	} {
-		p := planFiles(unit("v1"), unit(c.next), map[string][]byte{"/unit": []byte(c.onDisk)}, hashOf(c.written), hashOf("v1"))
+		p := planFiles(unit("v1"), unit(c.next), map[string][]byte{"/unit": []byte(c.onDisk)}, fileHistory{written: hashOf(c.written), ours: hashOf("v1")}, false)
 		if p.differs != c.differs || slices.Contains(p.edited, "/unit") != c.edited || string(p.old[0].Content) != c.restores {
 			t.Errorf("%s: got %+v", c.name, p)
+		}
+	}
+}
+
+func TestOnlyEssentialChangesMatter(t *testing.T) { // R4
+	const v1, tuned = "# Written by fleet. Old.\nv1\n", "# Written by fleet. New.\nv1\nTasksMax=90%\n"
+	for _, c := range []struct {
+		name, onDisk, next                  string // a released install wrote v1, and recorded no hash
+		overwrite, differs, matters, edited bool
+	}{
+		{name: "task limit", onDisk: v1, next: tuned, differs: true},
+		{name: "other change", onDisk: v1, next: "v2", differs: true, matters: true},
+		{name: "missing", next: tuned, differs: true, matters: true},
+		{name: "edited, same version", onDisk: "mine", next: v1},
+		{name: "edited, task limit", onDisk: "mine", next: tuned},
+		{name: "edited, other change", onDisk: "mine", next: "v2", differs: true, matters: true, edited: true},
+		{name: "overwritten", onDisk: "mine", next: v1, overwrite: true, differs: true, matters: true, edited: true},
+		{name: "nothing to overwrite", onDisk: v1, next: v1, overwrite: true},
+	} {
+		history := fileHistory{ours: hashOf(v1), base: unit(v1)}
+		p := planFiles(unit(v1), unit(c.next), map[string][]byte{"/unit": []byte(c.onDisk)}, history, c.overwrite)
+		if p.differs != c.differs || p.matters != c.matters || (len(p.edited) > 0) != c.edited {
+			t.Errorf("got %+v, want %+v", p, c)
 		}
 	}
 }

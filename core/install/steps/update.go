@@ -37,9 +37,9 @@ func AutomaticUpdate(p *Progress, inst *Installation, art *artifact.Artifact) *u
 	return &updater{progress: p, inst: inst, art: art, requireIdle: inst.requireUnused, hold: inst.SetSkipped}
 }
 
-// repairingUpdate returns a requested update of an agent that does not answer. It is never deferred, because
+// RepairingUpdate returns a requested update of an agent that does not answer. It is never deferred, because
 // sessions survive the update (R34).
-func repairingUpdate(p *Progress, inst *Installation, art *artifact.Artifact) *updater {
+func RepairingUpdate(p *Progress, inst *Installation, art *artifact.Artifact) *updater {
 	op := RequestedUpdate(p, inst, art)
 	op.agentDown = true
 	op.requireIdle = func(context.Context) error { return nil }

@@ -253,7 +253,7 @@ func (a *requester) control(ctx context.Context) {
 
 // controlScript starts or stops the agent. It is safe to repeat.
 const controlScript = `
-[ -x "$1/current/agentd" ] || exit 94
+[ -x "$1/current/agentd" ] || { [ -e "$1/credential" ] && exit 96; exit 94; }
 export ` + wire.ClaimedPersonVariable + `="$3"
 if [ "$2" = restart ]; then
   "$1/current/agentd" start --unless-stopped --data "$1" --json
@@ -290,6 +290,8 @@ func (a *requester) controlled(ctx context.Context) (*wire.AgentStatus, error) {
 		return nil, fault.New(fault.NotFound, "not_installed", "no agent is installed at %s", h.Host).WithHint("fleet install %s", command.Quote(h.Host))
 	case 95:
 		return nil, ssh.AgentStopped(conn, h.Machine)
+	case 96:
+		return nil, fault.New(fault.Failure, fault.CodeFailure, "the agent's program is missing at %s", h.Host).WithHint("fleet update %s", command.Quote(h.Machine))
 	default:
 		return nil, remoteError(r)
 	}

@@ -1,0 +1,115 @@
+package steps
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"path"
+	"slices"
+
+	"fleet.example/fleet/core/install/osservice"
+	"fleet.example/fleet/core/install/servicestate"
+	"fleet.example/fleet/core/system/hostshell"
+)
+
+// backupDir is the directory in the data directory that holds overwritten edits.
+const backupDir = "service-backups"
+
+// backUpEdits copies the edited files that the change will overwrite, and returns the paths of the copies.
+func (c *serviceChange) backUpEdits(ctx context.Context) (backups []string, err error) {
+	for i, f := range c.old.Files {
+		if !slices.Contains(c.edited, f.Path) {
+			continue
+		}
+		if info, err := c.inst.Remote.Stat(ctx, f.Path); err == nil { // an edit can add a password, which a restore must not expose
+			c.old.Files[i].Mode = f.Mode & info.Mode.Perm()
+		}
+		name := path.Base(f.Path) + "." + servicestate.Of(f.Path, f.Content).SHA256[:8]
+		backup := path.Join(c.inst.Dirs.Data, backupDir, name)
+		if _, err := c.inst.Remote.WriteFile(ctx, backup, f.Content, 0o600, false); err != nil {
+			return nil, fmt.Errorf("cannot back up %s: %w", f.Path, err)
+		}
+		backups = append(backups, backup)
+	}
+	return backups, nil
+}
+
+// rootCopyDir holds a file for each non-root account whose system service was changed. It lists the last two layouts
+// that were replaced, the newest first. Only root can write it, so root may install its contents. What the account
+// reports only chooses among them.
+const rootCopyDir = "/var/lib/fleet-agent-service"
+
+// rootCopy is a layout that was in use, and the state that described it.
+type rootCopy struct {
+	Layout layout
+	State  servicestate.State
+}
+
+func (inst *Installation) rootCopyFile() string {
+	return fmt.Sprintf("%s/%d.json", rootCopyDir, inst.Facts.UID)
+}
+
+// readRootCopies returns the copies that belong to the registered service. A damaged file counts as empty.
+func (inst *Installation) readRootCopies(ctx context.Context) ([]rootCopy, error) {
+	if !inst.lacksRoot() {
+		return nil, nil
+	}
+	script := hostshell.Script{Body: `[ ! -e "$1" ] || cat "$1"`, Args: []string{inst.rootCopyFile()}, MaxStdout: maxJournal}
+	b, err := inst.Remote.RunOK(ctx, true, script)
+	if err != nil {
+		return nil, fmt.Errorf("cannot read the previous service files: %w", err)
+	}
+	var copies []rootCopy
+	if json.Unmarshal(b, &copies) != nil {
+		return nil, nil
+	}
+	return slices.DeleteFunc(copies, func(r rootCopy) bool {
+		return r.Layout.Record.Manager != inst.Record.Manager || r.Layout.Record.Unit != inst.Record.Unit
+	}), nil
+}
+
+func (inst *Installation) removeRootCopies(ctx context.Context) error {
+	if !inst.lacksRoot() {
+		return nil
+	}
+	return inst.removeAsRoot(ctx, inst.rootCopyFile())
+}
+
+// secureOldFiles stands in for the journal when the step runs on the workstation. It saves the old layout. If an
+// interruption left unproven files on the disk, it instead makes the last saved layout the one to restore.
+func (c *serviceChange) secureOldFiles(ctx context.Context) error {
+	if !c.inst.lacksRoot() {
+		return nil
+	}
+	if c.state.Unproven {
+		if len(c.copies) > 0 && containsAll(c.state.Written, osservice.Hashes(c.copies[0].Layout.Files)) {
+			c.old = c.copies[0].Layout
+			c.state = c.copies[0].State
+		}
+		return nil
+	}
+	others := slices.DeleteFunc(c.copies, func(r rootCopy) bool { return r.has(osservice.Hashes(c.old.Files)) })
+	b, err := json.Marshal(append([]rootCopy{{c.old, c.state}}, others[:min(len(others), 1)]...))
+	if err == nil {
+		_, err = c.inst.Remote.WriteFile(ctx, c.inst.rootCopyFile(), b, 0o600, true)
+	}
+	return err
+}
+
+func (r rootCopy) has(files []servicestate.Written) bool {
+	return slices.Equal(osservice.Hashes(r.Layout.Files), files)
+}
+
+func containsAll(all, some []servicestate.Written) bool {
+	return !slices.ContainsFunc(some, func(w servicestate.Written) bool { return !slices.Contains(all, w) })
+}
+
+// useRootCopy makes the saved layout with the given files the new one, and reports whether there is one.
+func (c *serviceChange) useRootCopy(files []servicestate.Written) bool {
+	i := slices.IndexFunc(c.copies, func(r rootCopy) bool { return r.has(files) })
+	if i < 0 || c.switches() {
+		return false
+	}
+	c.next = c.copies[i].Layout
+	return true
+}
