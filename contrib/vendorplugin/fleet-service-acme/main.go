@@ -76,6 +76,7 @@ Restart=always
 RestartSec=2
 KillMode=process
 OOMPolicy=continue
+TasksMax=90%%
 TimeoutStartSec=%d
 TimeoutStopSec=%d
 

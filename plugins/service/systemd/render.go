@@ -43,6 +43,10 @@ var architectures = map[string][]string{"amd64": {"x86-64"}, "arm64": {"arm64"},
 // does not count the time of a suspend.
 const watchdogSeconds = 180
 
+// tasksMax is the share of the machine's processes and threads that the agent and its sessions may use together. By
+// default, a service gets 15% and an account's logins get 33%, or both get 80% on RHEL. The rest keeps sshd working.
+const tasksMax = "90%"
+
 // Render returns the unit file, and in system scope its preset. It refuses a spec that a unit file cannot express
 // exactly.
 func (Manager) Render(_ context.Context, f sdk.Facts, s sdk.Spec) (sdk.Rendered, error) {
@@ -51,7 +55,7 @@ func (Manager) Render(_ context.Context, f sdk.Facts, s sdk.Spec) (sdk.Rendered,
 	}
 	var b strings.Builder
 	line := func(format string, args ...any) { fmt.Fprintf(&b, format+"\n", args...) }
-	line("# Written by fleet. Changes are lost with the next install or update.")
+	line("# Written by fleet. If you edit this file, updates leave it alone. To change a setting, prefer systemctl edit.")
 	line("[Unit]")
 	line("Description=fleet agent%s", description(s))
 	line("Documentation=man:systemd.service(5)")
@@ -92,6 +96,7 @@ func (Manager) Render(_ context.Context, f sdk.Facts, s sdk.Spec) (sdk.Rendered,
 	line("RestartSec=2")
 	line("KillMode=process")
 	line("Delegate=")
+	line("TasksMax=%s", tasksMax)
 	line("TimeoutStartSec=%d", wholeSeconds(s.StartTimeout, 90))
 	line("TimeoutStopSec=%d", wholeSeconds(s.StopTimeout, 30))
 	if s.Scope == sdk.ScopeSystem {

@@ -118,7 +118,7 @@ func TestUnitKeepsSessionsAndRespectsLatch(t *testing.T) { // R29, R34
 		unit := string(r.Files[0].Content)
 		guard := map[sdk.Scope]string{sdk.ScopeSystem: "/usr/bin/env "}[scope] + "/bin/sh " + s.DataDir + "/guard"
 		for _, line := range []string{
-			"Type=notify", "KillMode=process", "Delegate=", "Restart=always", "StartLimitIntervalSec=0",
+			"Type=notify", "KillMode=process", "Delegate=", "TasksMax=90%", "Restart=always", "StartLimitIntervalSec=0",
 			"TimeoutStopSec=20", "TimeoutStartSec=30", "ConditionPathExists=!" + s.Latch,
 			"ExecStart=" + map[sdk.Scope]string{sdk.ScopeSystem: "/usr/bin/env "}[scope] + strings.Join(s.Argv, " "),
 			"WatchdogSec=180", "ExecStartPre=-" + guard + " starting", "ExecStopPost=-" + guard + " ended ${EXIT_STATUS} ${SERVICE_RESULT}",

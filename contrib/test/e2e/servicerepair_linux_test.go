@@ -1,0 +1,141 @@
+//go:build integration
+
+package e2e
+
+import (
+	"regexp"
+	"strings"
+	"testing"
+
+	"fleet.example/fleet/contrib/test/lab"
+	"fleet.example/fleet/contrib/test/released"
+	"fleet.example/fleet/core/protocol/wire"
+)
+
+// serviceScope is one way to install the agent under systemd.
+type serviceScope struct {
+	name, account, scope string
+	owner                string // of the unit
+	unit, data           string // paths for a shell
+	systemctl            string
+}
+
+var serviceScopes = []serviceScope{
+	{"user", "dana", "user", "dana", "~/.config/systemd/user/fleet-agent.service", "$(echo ~dana/.local/share/fleet-agent/*/)",
+		"XDG_RUNTIME_DIR=/run/user/$(id -u) systemctl --user"},
+	{"system", "dana", "system", "root", "/etc/systemd/system/fleet-agent@dana.service", "/var/lib/fleet-agent/dana", "systemctl"},
+	{"root", "root", "system", "root", "/etc/systemd/system/fleet-agent@root.service", "/var/lib/fleet-agent/root", "systemctl"},
+}
+
+// onService runs a script as the unit's owner, with the variables unit, name and data, and the function ctl.
+func (w *world) onService(h *lab.Host, s serviceScope, script string) string {
+	w.t.Helper()
+	return w.sh(h, s.owner, "set -e; unit="+s.unit+" data="+s.data+"; name=${unit##*/}; ctl() { "+s.systemctl+` "$@"; }; `+script)
+}
+
+var hintedCommand = regexp.MustCompile(`(?m)^hint: (?:.*run: )?fleet (.*)$`)
+
+// followHints runs fleet with args, and then the commands that it suggests. It fails unless the agent works after two of them.
+func (w *world) followHints(state string, args ...string) {
+	w.t.Helper()
+	r := w.run("fleet", args...)
+	if r.exit == 0 {
+		w.t.Fatalf("%s: want a broken agent, but it works", state)
+	}
+	for commands := 0; r.exit != 0; commands++ {
+		hint := hintedCommand.FindStringSubmatch(r.err)
+		if hint == nil || commands == 2 {
+			w.t.Fatalf("%s: want a running agent within two suggested commands, got after %d: %s", state, commands, r)
+		}
+		w.t.Logf("%s: fleet %s", state, hint[1])
+		r = w.run("fleet", strings.Fields(hint[1])...)
+	}
+	w.must("fleet", "exec", "box", "--", "true")
+}
+
+func TestHintsRepairBrokenService(t *testing.T) { // R4, R29
+	t.Parallel()
+	const (
+		stop  = `ctl stop $name; `
+		spoil = `sed -i 's|^Type=notify|&\nExecStartPre=/bin/false|' $unit; ctl daemon-reload; `
+		// This is what an update leaves if it dies while it tries new files.
+		unproven = `sum=$(sha256sum <$unit | cut -c1-64)
+sed -i "s|\"written\": \[|\"unproven\": true, & {\"path\": \"$unit\", \"sha256\": \"$sum\"},|" $data/service-files.json`
+	)
+	for _, s := range serviceScopes[:2] { // root changes its own files, as in user scope
+		t.Run(s.name, func(t *testing.T) {
+			t.Parallel()
+			w := newWorld(t)
+			h := w.host(lab.HostSpec{})
+			w.allowSudo(h)
+			w.install(h, s.account, "box", "--scope", s.scope)
+			for _, state := range []struct{ name, script string }{
+				{"stopped by the service manager", stop},
+				{"unit removed", stop + "rm $unit; ctl daemon-reload"},
+				{"program removed", stop + "rm $data/current/agentd"},
+				{"interrupted change", stop + spoil + unproven},
+				{"bad edit", stop + spoil},
+			} {
+				w.onService(h, s, state.script)
+				w.followHints(state.name, "exec", "box", "--", "true")
+			}
+			w.onService(h, s, stop+spoil)
+			w.followHints("bad edit, found by an update", "update", "box")
+			w.onService(h, s, "grep /bin/false $data/service-backups/$name.*")
+
+			w.must("fleet", "stop", "box")
+			w.nothing(h, "root", "pgrep -x agentd")
+			w.fails(9, "stopped", "update", "box")
+			w.followHints("stopped by a user", "exec", "box", "--", "true")
+
+			t.Log("an overwrite that fails restores the edit, and its mode")
+			w.onService(h, s, `mkdir -p $unit.d; printf '[Service]\nExecStartPre=/bin/sh -c "printenv PROXY || { echo no proxy; sleep 1; false; }"\n' >$unit.d/site.conf
+sed -i 's|^Type=notify|&\nEnvironment=PROXY=secret|' $unit; chmod 600 $unit; ctl daemon-reload`)
+			r := w.fails(1, "restored the old service files", "update", "box", "--overwrite-service-files")
+			if !strings.Contains(r.err, "no proxy") {
+				t.Errorf("want the error of the failed command, got %s", r)
+			}
+			w.onService(h, s, "grep PROXY=secret $unit; test $(stat -c %a $unit) = 600")
+			w.must("fleet", "exec", "box", "--", "true")
+		})
+	}
+}
+
+// The released unit has no task limit. A machine gets the limit if it can, and does not warn if it cannot.
+func TestTaskLimitReachesReleasedAgents(t *testing.T) { // R4
+	t.Parallel()
+	lab.Need(t)
+	for _, s := range serviceScopes {
+		t.Run(s.name, func(t *testing.T) {
+			t.Parallel()
+			before := newWorldOf(t, released.Latest.Need(t).Bin)
+			h := before.host(lab.HostSpec{})
+			before.allowSudo(h)
+			if s.account == "root" {
+				before.install(h, "dana", "box", "--sudo")
+			} else {
+				before.install(h, "dana", "box", "--scope", s.scope)
+			}
+			before.withoutSSH("box")
+			before.sh(h, "root", "rm /etc/sudoers.d/dana")
+			w := *before
+			w.bin = bin
+			w.env = append(append([]string(nil), before.env...), "PATH="+bin+":/usr/bin:/bin:/usr/sbin:/sbin")
+
+			if r := w.run("fleet", "update", "box", "--or-order"); r.exit != 0 || strings.Contains(r.err, "warn") {
+				t.Fatalf("want an update without a warning, got %s", r)
+			}
+			w.must("fleet", "probe", "box")
+			w.awaitCheck("box")
+			if b, warns := w.blockerOf("box", wire.CodeServiceOutdated); warns {
+				t.Errorf("want no warning, got %+v", b)
+			}
+			if s.owner != s.account {
+				w.onService(h, s, "test -z $(grep TasksMax $unit)")
+				w.allowSudo(h)
+				w.install(h, s.account, "box", "--scope", s.scope)
+			}
+			w.onService(h, s, "grep -x TasksMax=90% $unit")
+		})
+	}
+}
