@@ -5,6 +5,9 @@ import "fleet.example/fleet/core/fault/remedy"
 // guesses maps commands that users expect, such as "reboot", to the real command lines. They are hints rather than
 // aliases, so that the names stay available for fleet-NAME programs on PATH.
 var guesses = map[string]remedy.Step{
+	"add":              addMachine,
+	"join":             addMachine,
+	"enroll":           addMachine,
 	"reboot":           remedy.Fix("to reboot a machine and wait for it", "run", "MACHINE", "--reboot", "--", "true").WithPlaceholder(),
 	"ping":             remedy.Look("to see when each machine last checked in", "ls"),
 	"history":          remedy.Look("to see who ran what", "sessions", "--all", "--since", "30d"),
@@ -18,3 +21,5 @@ var guesses = map[string]remedy.Step{
 	"release rollback": remedy.Look("to roll a release back, see", "help", "release", "back"),
 	"team ls":          remedy.Look("to list the members", "team", "status"),
 }
+
+var addMachine = remedy.Fix("to add a machine over SSH, use fleet install HOST; without SSH", "admit", "MACHINE").WithPlaceholder()

@@ -12,7 +12,7 @@ var sections = []struct {
 	commands []string
 }{
 	{"Log in", []string{"setup", "login", "logout", "whoami"}},
-	{"Add and remove machines", []string{"install", "image", "approve", "deny", "admit", "label", "rename", "uninstall", "delete"}},
+	{"Add and remove machines", []string{"install", "admit", "image", "approve", "deny", "label", "rename", "uninstall", "delete"}},
 	{"See their state", []string{"overview", "ls", "show", "events", "checks", "logs", "wait", "web"}},
 	{"Change them, online or offline", []string{"run", "release", "order"}},
 	{"Work on them interactively", []string{"exec", "shell", "cp", "file", "forward", "sessions", "attach", "kill", "workspace"}},
@@ -27,7 +27,7 @@ var sections = []struct {
 
 // basic lists the commands that the guides use most. fleet help shows only these.
 var basic = []string{
-	"setup", "login", "install", "image", "approve", "label", "uninstall", "delete", "overview", "ls", "show", "checks", "events", "web",
+	"setup", "login", "install", "admit", "image", "approve", "label", "uninstall", "delete", "overview", "ls", "show", "checks", "events", "web",
 	"run", "release", "order", "exec", "shell", "cp", "forward", "sessions", "attach", "workspace", "update", "rotate", "team", "plugin",
 }
 

@@ -9,6 +9,10 @@ import (
 
 // whichTopic is the short form of docs/guides/which.md.
 var whichTopic = command.Topic{Name: "which", Summary: "which command to use for a task", Basic: true, Text: `
+To add a machine:
+  fleet install       over SSH
+  fleet admit         without SSH: writes one file to run on the machine
+
 To run a command:
   fleet exec          now, on machines that are online, like ssh
   fleet run           on online or offline machines, or as a rollout

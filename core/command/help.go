@@ -80,7 +80,7 @@ func (a *App) unknownCommand(inv *invocation) error {
 	near := meant(inv.unknown, append(shownNames(table), "help"), func(n string) string { return name + " " + n })
 	if step, known := a.guess(inv.path, inv.unknown); known {
 		near = step.Sentence()
-		if len(inv.raw) == 1 && !strings.HasPrefix(inv.raw[0], "-") {
+		if len(inv.raw) == 1 && !strings.HasPrefix(inv.raw[0], "-") && !strings.Contains(inv.raw[0], "@") { // USER@HOST is no machine
 			near = strings.Replace(near, "MACHINE", Quote(inv.raw[0]), 1)
 		}
 	}

@@ -45,12 +45,12 @@ func (w *world) followsGuideWithoutSSH(depotDir string) {
 	h := w.host(lab.HostSpec{})
 	w.sh(h, "root", "systemctl disable --now ssh")
 	w.typesSection(readMatching(w.t, "../../../docs/guides/machines.md"), "Add a machine without SSH")
-	for _, file := range []string{"fleet-join.sh", "admissions/kiosk.admission"} {
-		if err := h.Put("dana", filepath.Join(w.dir, file), filepath.Base(file), 0o600); err != nil {
-			w.t.Fatal(err)
-		}
+	script := filepath.Join(w.dir, "join-kiosk.sh")
+	if st, err := os.Stat(script); err != nil || st.Mode().Perm() != 0o700 {
+		w.t.Fatalf("the join script: got %v, error %v; want a file with mode 0700", st, err)
 	}
-	w.sh(h, "dana", "cd; sh fleet-join.sh --admission kiosk.admission")
+	w.check(h.Put("dana", script, "join-kiosk.sh", 0o700))
+	w.sh(h, "dana", "cd; sh join-kiosk.sh && ./join-kiosk.sh") // it is safe to repeat
 
 	if out := w.typesSection(page, "Work on it"); !strings.Contains(out, "kiosk: published: Soup of the day: lentils\n") {
 		w.t.Errorf("the output of the script is missing: %s", out)

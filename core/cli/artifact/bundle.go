@@ -10,11 +10,9 @@ import (
 	"fleet.example/fleet/core/cli/support/installenv"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/install/artifact"
 	"fleet.example/fleet/core/invocation/factory"
 	"fleet.example/fleet/core/keyring"
 	"fleet.example/fleet/core/protocol/signerfile"
-	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/system/durable"
 	"fleet.example/fleet/core/workstation/localstate"
 	"fleet.example/fleet/core/workstation/team"
@@ -42,7 +40,7 @@ Copy the file to the machine, verify its SHA-256 there, and run sh fleet-join.sh
 shows a code to pass to fleet approve. If the agent is already installed, agentd update
 fleet-join.sh updates it.
 
-With --image, this command is the same as fleet image build.`,
+To add one machine without a code, use fleet admit instead. With --image, this command is the same as fleet image build.`,
 		Flags: opts.flags().With(
 			command.String(&opts.image, "image", "", "write the file for the disk image `NAME`, whose copies wait for approval"),
 			command.String(&opts.signersFile, "signers", "", "`FILE` with the public keys whose signatures a new machine accepts (default: your team's keys, or your login key)"),
@@ -88,19 +86,9 @@ func (opts *bundleOptions) run(ctx context.Context, e *installenv.Env, c *factor
 	if err := opts.checkImage(p); err != nil {
 		return err
 	}
-	b := artifact.Bundle{PlaneURL: p.URL()}
-	if p.Team() != nil && opts.signersFile == "" {
-		if b.Team, err = p.Lists().ForMachines(); err != nil {
-			return err
-		}
-		b.Signers = b.Team.Keys
-	} else if b.Signers, err = bundleSigners(c.Call, opts.signersFile, p); err != nil {
-		return err
-	}
-	if err := opts.addArtifact(e, &b); err != nil {
-		return err
-	}
-	if b.Pin, err = localstate.CurrentPin(ctx, p.URL(), p.RootsPEM()); err != nil {
+	e.SignKey = opts.signKey
+	b, err := e.Bundle(ctx, p, installenv.BundleSpec{OS: opts.goos, Arch: opts.goarch, SignersFile: opts.signersFile})
+	if err != nil {
 		return err
 	}
 	mode := os.FileMode(0o644)
@@ -137,34 +125,4 @@ func (opts *bundleOptions) run(ctx context.Context, e *installenv.Env, c *factor
 		_, err := c.Stdout.Printf("%s  %s\n", doc.SHA256, out)
 		return err
 	})
-}
-
-// addArtifact adds the agent with this workstation's plugins, and the keys that verify it.
-func (opts *bundleOptions) addArtifact(e *installenv.Env, b *artifact.Bundle) error {
-	e.SignKey = opts.signKey
-	artifacts, err := e.Artifacts()
-	if err != nil {
-		return err
-	}
-	recipe, err := artifacts.WithAll(opts.goos, opts.goarch)
-	if err != nil {
-		return err
-	}
-	if b.Artifact, err = recipe.Signed(); err != nil {
-		return err
-	}
-	b.ArtifactSigners = artifacts.Signers.For(b.Artifact)
-	return nil
-}
-
-// bundleSigners returns the keys in --signers, or else the key with which the user logged in.
-func bundleSigners(c *command.Call, file string, p *localstate.Plane) ([]wire.Signer, error) {
-	if file != "" {
-		return keyring.ReadSigners(c, file)
-	}
-	if p.Login().PublicKey() == "" {
-		return nil, fault.Usagef("your public login key is not stored on this workstation").WithHint("log in again, or specify the signers with --signers FILE")
-	}
-	keys, _, err := signerfile.Read([]byte(p.Login().PublicKey()))
-	return keys, err
 }

@@ -3,10 +3,8 @@ package install
 import (
 	"context"
 	"errors"
-	"fmt"
 	"io/fs"
 	"os"
-	"path/filepath"
 	"slices"
 	"time"
 
@@ -17,13 +15,13 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/fault/tooold"
 	"fleet.example/fleet/core/install"
+	"fleet.example/fleet/core/install/artifact"
 	"fleet.example/fleet/core/invocation/factory"
 	"fleet.example/fleet/core/keyring"
 	"fleet.example/fleet/core/protocol/join"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/remote/fanout"
 	"fleet.example/fleet/core/secret"
-	"fleet.example/fleet/core/system/durable"
 	"fleet.example/fleet/core/text/nameset"
 	"fleet.example/fleet/core/workstation/localstate"
 	"fleet.example/fleet/core/workstation/lookup"
@@ -32,10 +30,14 @@ import (
 type admitOptions struct {
 	identity     identityOptions
 	out          string
+	outTyped     bool
+	agents       installenv.BundleSpec
 	expires      time.Duration
 	replace      bool
 	skipExisting bool
 	catchUp      releasecmd.CatchUp
+
+	bundle artifact.Bundle // set by prepareFiles, for join scripts
 }
 
 func admitCommand(b installenv.Build) *command.Command {
@@ -43,12 +45,15 @@ func admitCommand(b installenv.Build) *command.Command {
 	return &command.Command{
 		Name:    "admit",
 		Args:    "NAME…",
-		Summary: "admit machines in advance, and write one private file for each",
-		Help: `fleet writes DIR/NAME.admission for each name. NAME can contain ranges, such as 'kiosk-[1-50]'.
-On the machine, run sh fleet-join.sh --admission FILE to join without a code. With --at-boot,
-the machine keeps retrying, and a disk image also looks for the file on its boot partition. Each
-file works once, until it expires. Keep it secret until then: anyone who has it can join as that
-machine.
+		Summary: "add a machine without SSH: write one file to run on it",
+		Help: `fleet writes join-NAME.sh, which contains the agent. Copy it to the machine, and run sh
+join-NAME.sh there. Run it as root to install a system service. The file works once, until it
+expires. Keep it secret until then: anyone who has it can join as that machine.
+
+For many machines, use --out. fleet then writes only a small DIR/NAME.admission for each name.
+NAME can contain ranges, such as 'kiosk-[1-50]'. All machines share the fleet-join.sh that fleet
+artifact bundle writes, and run sh fleet-join.sh --admission FILE. With --at-boot, the machine
+keeps retrying, and a disk image also looks for the file on its boot partition.
 
 The machines belong to you and accept orders signed with your login key. In a team, every member
 can send them orders once you have pushed the team's directory, even before they join. Without a
@@ -65,11 +70,11 @@ your PATH replaces this command.`,
 		Replaceable: true,
 		Flags: command.JSONFlags(false).With(
 			opts.identity.labelFlag(),
-			command.String(&opts.out, "out", "", "`DIR` to write the files to; required"),
+			command.String(&opts.out, "out", "", "write small admission files to `DIR`, instead of join scripts").SetOnCommandLine(&opts.outTyped),
 			command.Duration(&opts.expires, "expires", 24*time.Hour, "the files expire after `D`, at most 90 days"),
 			command.Bool(&opts.skipExisting, "skip-existing", "skip names that are already admitted, so that the command is safe to rerun"),
 			command.Bool(&opts.replace, "replace", "replace the existing machine with the same name"),
-		).With(opts.catchUp.Flags()...),
+		).With(opts.scriptFlags()...).With(opts.catchUp.Flags()...),
 		Run: factory.Run(installenv.With(b, opts.run)),
 	}
 }
@@ -88,15 +93,14 @@ type admissionDoc struct {
 	File      string    `json:"file"`
 	ExpiresAt wire.Time `json:"expires_at"`
 	Replaces  string    `json:"replaces,omitempty"` // the ID of the old machine
+	SHA256    string    `json:"sha256,omitempty"`   // the hash of a join script
 	wire.MachineRef
 }
 
-func (opts *admitOptions) file(name string) string { return filepath.Join(opts.out, name+".admission") }
-
 // check refuses a command line that cannot succeed for all names.
-func (opts *admitOptions) check(names []string) error {
-	if opts.out == "" {
-		return fault.Usagef("--out DIR is required")
+func (opts *admitOptions) check(c *command.Call, names []string) error {
+	if err := opts.checkKindOfFile(c, names); err != nil {
+		return err
 	}
 	if opts.expires < time.Second || opts.expires > wire.MaxAdmissionLife {
 		return fault.Usagef("--expires must be between 1 second and 90 days")
@@ -148,12 +152,17 @@ func (opts *admitOptions) withoutAdmitted(ctx context.Context, plane keyring.Adm
 func (opts *admitOptions) checkFiles(names []string) error {
 	for _, name := range names {
 		_, err := os.Lstat(opts.file(name))
+		if err == nil && opts.writesScripts() {
+			return fault.New(fault.Refused, "exists", "%s already exists", opts.file(name)).
+				WithHint("if it is unused and has not expired, run it on the machine: %s\nto start over, remove the file and add --replace",
+					command.Quote("sh", opts.file(name)))
+		}
 		if err == nil {
 			return fault.New(fault.Refused, "exists", "%s already exists", opts.file(name)).
 				WithHint("remove the file, or choose another directory with --out; --skip-existing skips machines that are already admitted")
 		}
 		if !errors.Is(err, fs.ErrNotExist) {
-			return fault.Usagef("--out: %s", err)
+			return fault.Usagef("cannot write the admission file: %s", err)
 		}
 	}
 	return nil
@@ -183,7 +192,7 @@ func (opts *admitOptions) run(ctx context.Context, e *installenv.Env, c *factory
 	if err != nil {
 		return err
 	}
-	if err := opts.check(names); err != nil {
+	if err := opts.check(c.Call, names); err != nil {
 		return err
 	}
 	labels, err := opts.identity.parseLabels(c.Call)
@@ -209,8 +218,8 @@ func (opts *admitOptions) run(ctx context.Context, e *installenv.Env, c *factory
 			return err
 		}
 	}
-	if err := os.MkdirAll(opts.out, 0o700); err != nil {
-		return fmt.Errorf("cannot create the directory for the admission files: %w", err)
+	if err := opts.prepareFiles(ctx, e, p); err != nil {
+		return err
 	}
 	doc := admissionsDoc{Schema: schemaAdmissions}
 	doc.Admissions, err = opts.admitAll(ctx, plane, newcomers)
@@ -223,9 +232,7 @@ func (opts *admitOptions) run(ctx context.Context, e *installenv.Env, c *factory
 		return install.ExplainToken(ctx, client.Whoami, err)
 	}
 	return c.Show(doc, nil, func() error {
-		c.Notef("Keep the files secret. Each works once and expires at %s.", doc.Admissions[0].ExpiresAt.Local().Format(time.DateTime))
-		first := doc.Admissions[0]
-		c.Notef("Copy each file to its machine. On %s, run: %s", first.Name, command.Quote("sh", "fleet-join.sh", "--admission", filepath.Base(first.File)))
+		opts.explainFiles(c.Call, doc.Admissions)
 		return nil
 	})
 }
@@ -291,40 +298,34 @@ func (opts *admitOptions) admit(ctx context.Context, plane keyring.Admitter, n n
 	if answer.JoinToken {
 		file.Gate = wire.JoinGate(joinToken.Reveal())
 	}
-	if err := opts.store(p, &file, opener, n.labels); err != nil {
+	hash, err := opts.store(p, &file, opener, n.labels)
+	if err != nil {
 		_, deleteErr := plane.Delete(ctx, file.Machine)
 		if deleteErr != nil {
 			return admissionDoc{}, fault.Of(err).WithHint("the admission cannot be used without its file; to revoke it, run: fleet delete %s", file.Machine)
 		}
 		return admissionDoc{}, errors.Join(err, p.Machines().Forget(ctx, file.Machine))
 	}
-	return admissionDoc{file.Machine, n.name, opts.file(n.name), wire.Time{Time: file.ExpiresAt}, n.old, wire.RefTo(file.Machine, n.name)}, nil
+	return admissionDoc{file.Machine, n.name, opts.file(n.name), wire.Time{Time: file.ExpiresAt}, n.old, hash, wire.RefTo(file.Machine, n.name)}, nil
 }
 
 // store saves the admission's secrets and labels, and then writes the admission file. The file comes last, so that no
-// machine can join before this workstation is able to decrypt the key that it sends.
-func (opts *admitOptions) store(p *localstate.Plane, file *join.Admission, opener join.Opener, labels map[string]string) error {
+// machine can join before this workstation is able to decrypt the key that it sends. It returns writeFile's hash.
+func (opts *admitOptions) store(p *localstate.Plane, file *join.Admission, opener join.Opener, labels map[string]string) (hash string, _ error) {
 	if err := p.Changes().NoteFirstLabels(file.Machine, labels); err != nil {
-		return err
+		return "", err
 	}
 	if err := p.Admissions().Keep(file.Machine, localstate.Admission(opener)); err != nil {
-		return err
+		return "", err
 	}
 	// Store the name locally, so that the plane cannot swap two machines' names unnoticed (R37).
 	if err := p.Machines().KeepAudienceKey(file.Machine, localstate.AudienceKey{Name: file.Name}); err != nil {
-		return err
+		return "", err
 	}
 	if err := addOneTimeKeys(p, file); err != nil {
-		return err
+		return "", err
 	}
-	content, err := file.Encode()
-	if err != nil {
-		return err
-	}
-	if err := durable.CreateFile(opts.file(file.Name), content, 0o600); err != nil {
-		return fmt.Errorf("cannot write the admission file: %w", err)
-	}
-	return nil
+	return opts.writeFile(file)
 }
 
 // addOneTimeKeys adds one-time keys to an admission and shares their public halves with the team. Any member can then

@@ -73,7 +73,10 @@ func TestAdmitRefusesBadInput(t *testing.T) {
 	if err := os.WriteFile(filepath.Join(p.home, "old.admission"), nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	p.fleet(2, "--out DIR is required", "admit", "box")
+	p.fleet(2, "--out must name a directory", "admit", "box", "--out", "")
+	p.fleet(2, "cannot use --arch with --out", "admit", "box", "--arch", "arm", "--out", p.home)
+	p.fleet(2, "fleet admit 'k[1-11]' --label a=b --out admissions", "admit", "k[1-11]", "--arch", "arm", "--label", "a=b")
+	p.fleet(1, "no artifact for linux/amd64", "admit", "box") // this plane would answer an admission with 404
 	p.fleet(2, "../box", "admit", "../box", "--out", p.home)
 	p.fleet(2, "given twice", "admit", "a", "b", "a", "--out", p.home)
 	p.fleet(2, "k2 is given twice", "admit", "k[1-3]", "k2", "--out", p.home)
@@ -100,6 +103,14 @@ func TestAdmitRefusesIDOfKnownMachine(t *testing.T) { // R37
 	if len(files) != 1 || filepath.Base(files[0]) != "vault.admission" {
 		t.Errorf("got the files %v, want only that of the first machine", files)
 	}
+}
+
+func TestWaysToAddMachinePointToAdmit(t *testing.T) {
+	p := newJoinPlane(t)
+	p.fleet(0, "\n  admit ", "help")
+	p.fleet(2, "without SSH: fleet admit pi\n", "add", "pi")
+	p.fleet(2, "without SSH: fleet admit MACHINE\n", "join")
+	p.fleet(2, "without SSH: fleet admit MACHINE\n", "enroll", "dana@pi")
 }
 
 func TestApproveRefusesUnclearCommandLines(t *testing.T) {

@@ -12,6 +12,7 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/install"
+	"fleet.example/fleet/core/install/steps"
 	"fleet.example/fleet/core/invocation/factory"
 	"fleet.example/fleet/core/keyring"
 	"fleet.example/fleet/core/protocol/wire"
@@ -267,7 +268,7 @@ func (opts *installOptions) installOne(ctx context.Context, e *installenv.Env, c
 		}
 	}
 	if err != nil {
-		return err
+		return suggestAdmit(err, doc, o.Name)
 	}
 	if !c.WantsJSON() {
 		c.Stdout.Printf("%s  %s  %s\n", doc.Machine.ID, doc.Machine.Name, doc.Machine.Presence)
@@ -283,6 +284,15 @@ func (opts *installOptions) installOne(ctx context.Context, e *installenv.Env, c
 		opts.catchUp.Add(doc.Machine.ID)
 	}
 	return namesakes.settle(ctx, *doc.Machine, o, c.Notef)
+}
+
+// suggestAdmit points to fleet admit if an install found no SSH server. The name can be empty.
+func suggestAdmit(err error, doc *wire.Install, name string) error {
+	failedToConnect := len(doc.Steps) == 1 && fault.CodeOf(err) == "unreachable"
+	if !failedToConnect {
+		return err
+	}
+	return steps.AddHint(err, "if the machine is behind NAT or has no SSH server: "+command.Quote("fleet", "admit", cmp.Or(name, "NAME")))
 }
 
 // checkLogout reports that the agent will stop when its account logs out, with the command that fixes it. This is an

@@ -106,7 +106,7 @@ func (r hostsRun) install(ctx context.Context, at *fanout.One, o install.Options
 	doc, err := in.Install(ctx, o)
 	what := fanout.Outcome{Document: doc}
 	if err != nil {
-		return what, err
+		return what, suggestAdmit(err, doc, o.Name)
 	}
 	defer func() { err = cmp.Or(err, checkLogout(at.Call.Call, doc)) }()
 	m := doc.Machine

@@ -111,7 +111,7 @@ func (opts *setupOptions) run(ctx context.Context, e *installenv.Env, c *factory
 		return err
 	}
 	result := setupDoc{Schema: schemaSetup, URL: s.record.URL, DepotURL: s.record.DepotURL, KeysDir: s.record.KeysDir}
-	next := "To add a machine: fleet install HOST --name NAME"
+	next := "To add a machine: fleet install HOST --name NAME\nOr, if it is behind NAT: fleet admit NAME"
 	if request.Name != "" {
 		var installed *wire.Install
 		opts.agent.document = func(doc *wire.Install) { installed = doc }

@@ -182,7 +182,12 @@ func surelyStarting(n wire.MachineCounts) int {
 // contentLines returns the text for a fleet in which nothing needs attention. It says why some machines accept no work.
 func contentLines(n wire.MachineCounts, caller advice.Caller) []string {
 	if n.All == 0 && caller.Role != "" && caller.Role != wire.RoleLimited {
-		return []string{"Nothing needs attention.", "  add the first machine       fleet install HOST", "  or many, from a disk image  fleet image build NAME"}
+		return []string{
+			"Nothing needs attention.",
+			"  add the first machine       fleet install HOST",
+			"  or one without SSH          fleet admit NAME",
+			"  or many, from a disk image  fleet image build NAME",
+		}
 	}
 	line := "Nothing needs attention."
 	if n.Silent > 0 {

@@ -18,13 +18,16 @@ import (
 )
 
 // Bundle is one file with everything that a machine needs to join a plane: the script join.sh,
-// followed by a tar archive. Only the bundle of an image contains secrets.
+// followed by a tar archive. Only a bundle for an image, or with an admission, contains secrets.
 //
 // Only the artifact in a bundle is signed. A person who runs the script must therefore verify the file's
 // SHA-256 first. OpenBundle runs nothing and ignores the keys in the file, so a tampered bundle cannot make an
 // installed agent accept an untrusted artifact (R3).
 type Bundle struct {
-	Artifact        *Artifact
+	Artifact *Artifact
+	// Others has the artifacts for further processors, with the same operating system. The script chooses one.
+	// OpenBundle ignores them.
+	Others          []*Artifact
 	PlaneURL        string
 	Pin             string        // sha256:HEX of the plane's root key; "" if the plane has a public certificate
 	ArtifactSigners Signers       // the keys whose artifacts the machine accepts
@@ -33,6 +36,8 @@ type Bundle struct {
 	Team *signerfile.TeamList
 	// ImageKey and Gate are the files with the key of a disk image and with its join token or the gate token. They can be empty.
 	ImageKey, Gate []byte
+	// Admission is the admission file of the one machine that the bundle is for, or nil.
+	Admission []byte
 }
 
 //go:embed join.sh
@@ -47,27 +52,77 @@ const (
 	bundleArchive = "agent.tar.gz"
 )
 
+// bundleFile is a member of a bundle's tar archive.
+type bundleFile struct {
+	name    string
+	content []byte
+}
+
+// Platforms returns the platforms that the bundle has an agent for, such as linux/amd64.
+func (b Bundle) Platforms() []string {
+	var names []string
+	for _, a := range append([]*Artifact{b.Artifact}, b.Others...) {
+		names = append(names, a.Manifest.OS+"/"+a.Manifest.Arch)
+	}
+	return names
+}
+
 // Encode returns the content of the file. The same input always gives the same bytes.
 func (b Bundle) Encode() ([]byte, error) {
-	a := b.Artifact
-	archive, err := a.ReadArchive()
+	files, err := agentFiles("", b.Artifact)
 	if err != nil {
 		return nil, err
 	}
+	var shared []string
+	for _, f := range b.sharedFiles() {
+		files = append(files, f)
+		shared = append(shared, f.name)
+	}
+	for _, other := range b.Others {
+		more, err := agentFiles(other.Manifest.Arch+".", other)
+		if err != nil {
+			return nil, err
+		}
+		files = append(files, more...)
+	}
+	payload, err := packBundle(files)
+	if err != nil {
+		return nil, err
+	}
+	script := strings.NewReplacer(
+		"@VERSION@", shellWord(b.Artifact.Manifest.Version), "@PLATFORMS@", shellWord(strings.Join(b.Platforms(), " ")),
+		"@PLANE@", shellWord(b.PlaneURL), "@PIN@", shellWord(b.Pin), "@SHARED@", shellWord(strings.Join(shared, " ")),
+		"@LINES@", strconv.Itoa(strings.Count(joinScript, "\n")), "@SIZE@", strconv.Itoa(len(payload)),
+	).Replace(joinScript)
+	return append([]byte(script), payload...), nil
+}
+
+// agentFiles returns an artifact's files in the order that readBundle needs.
+func agentFiles(prefix string, a *Artifact) ([]bundleFile, error) {
+	archive, err := a.ReadArchive()
+	return []bundleFile{{prefix + ManifestFile, a.Bytes}, {prefix + SignatureFile, a.Signature}, {prefix + bundleArchive, archive}}, err
+}
+
+// sharedFiles returns the files that every platform needs.
+func (b Bundle) sharedFiles() []bundleFile {
 	signers := signerfile.Format(b.Signers)
 	if b.Team != nil {
 		signers = b.Team.Format()
 	}
-	var payload bytes.Buffer
-	w := tar.NewWriter(&payload)
-	for _, f := range []struct {
-		name    string
-		content []byte
-	}{
-		{ManifestFile, a.Bytes}, {SignatureFile, a.Signature}, {bundleArchive, archive}, // readBundle needs this order
+	files := []bundleFile{
 		{"artifact-signers", b.ArtifactSigners.Format()}, {"signers", signers},
 		{"firstboot.sh", firstBootScript}, {"image-key", b.ImageKey}, {"gate-token", b.Gate},
-	} {
+	}
+	if b.Admission != nil {
+		files = append(files, bundleFile{"admission", b.Admission})
+	}
+	return files
+}
+
+func packBundle(files []bundleFile) ([]byte, error) {
+	var payload bytes.Buffer
+	w := tar.NewWriter(&payload)
+	for _, f := range files {
 		if err := w.WriteHeader(&tar.Header{Name: f.name, Size: int64(len(f.content)), Mode: 0o600, ModTime: epoch, Format: tar.FormatUSTAR}); err != nil {
 			return nil, err
 		}
@@ -75,15 +130,8 @@ func (b Bundle) Encode() ([]byte, error) {
 			return nil, err
 		}
 	}
-	if err := w.Close(); err != nil {
-		return nil, err
-	}
-	script := strings.NewReplacer(
-		"@VERSION@", shellWord(a.Manifest.Version), "@PLATFORM@", shellWord(a.Manifest.OS+"/"+a.Manifest.Arch),
-		"@PLANE@", shellWord(b.PlaneURL), "@PIN@", shellWord(b.Pin),
-		"@LINES@", strconv.Itoa(strings.Count(joinScript, "\n")), "@SIZE@", strconv.Itoa(payload.Len()),
-	).Replace(joinScript)
-	return append([]byte(script), payload.Bytes()...), nil
+	err := w.Close()
+	return payload.Bytes(), err
 }
 
 // shellWord quotes a value for sh. It replaces line breaks with spaces, because the script locates the

@@ -79,20 +79,68 @@ func TestJoinScript(t *testing.T) {
 		"cut off":          {content[:len(content)-1], `sh "a file"`, "incomplete or damaged", 9},
 		"damaged":          {flipped(content), `sh "a file"`, "incomplete or damaged", 9},
 	} {
+		t.Run(name, func(t *testing.T) { runJoinScript(t, x.content, x.command, x.exit, x.words) })
+	}
+}
+
+// runJoinScript runs a command next to a bundle named "a file". The script must leave no temporary files.
+func runJoinScript(t *testing.T, content []byte, command string, exit int, words string) {
+	dir, tmp := t.TempDir(), t.TempDir()
+	uname := []byte("#!/bin/sh\n[ $1 = -s ] && echo Linux || echo ${MACHINE:-x86_64}\n")
+	if err := errors.Join(os.WriteFile(filepath.Join(dir, "a file"), content, 0o600), os.WriteFile(filepath.Join(dir, "uname"), uname, 0o700)); err != nil {
+		t.Fatal(err)
+	}
+	cmd := exec.CommandContext(t.Context(), "sh", "-c", command)
+	cmd.Dir, cmd.Env = dir, []string{"PATH=" + dir + ":" + os.Getenv("PATH"), "TMPDIR=" + tmp, "HOME=" + tmp}
+	if out, err := cmd.CombinedOutput(); cmd.ProcessState.ExitCode() != exit || !strings.Contains(string(out), words) {
+		t.Errorf("want exit %d and %q, got %v: %s", exit, words, err, out)
+	}
+	if left, _ := os.ReadDir(tmp); len(left) > 0 {
+		t.Errorf("the script left %v", left)
+	}
+}
+
+func TestJoinScriptWithAdmission(t *testing.T) {
+	b, _ := sampleBundle(t)
+	b.Admission = []byte("secret")
+	agentFor := func(goarch string) *Artifact {
+		k, build := key(t), sample(t.TempDir())
+		build.Arch = goarch
+		build.Files[Agent] = []byte("#!/bin/sh\ncase \"$*\" in version | *--help) exit 0; esac\n" +
+			`for word; do [ "$last" != --admission ] || cat "$word"; last=$word; done; echo " for ` + goarch + `."; cat "${0%/*}/manifest.json"`)
+		if _, err := build.Write(k); err != nil {
+			t.Fatal(err)
+		}
+		a, err := Find([]string{build.Out}, "linux", goarch, Signers{k.PublicKey()})
+		if err != nil {
+			t.Fatal(err)
+		}
+		return a
+	}
+	b.Artifact = agentFor("amd64")
+	arm64, arm := agentFor("arm64"), agentFor("arm")
+	const run, share = `sh "a file"`, `chmod 640 "a file"; `
+	for name, x := range map[string]struct {
+		others         []*Artifact
+		command, words string
+		exit           int
+	}{
+		"first processor":      {[]*Artifact{arm64, arm}, run, "secret for amd64.\n" + string(b.Artifact.Bytes), 0},
+		"second processor":     {[]*Artifact{arm64, arm}, "MACHINE=aarch64 " + run, "secret for arm64.\n" + string(arm64.Bytes), 0},
+		"third processor":      {[]*Artifact{arm64, arm}, "MACHINE=armv7l " + run, "secret for arm.\n" + string(arm.Bytes), 0},
+		"32 bits on 64":        {[]*Artifact{arm}, "MACHINE=aarch64 " + run, "secret for arm.", 0},
+		"missing processor":    {[]*Artifact{arm64}, "MACHINE=armv7l " + run, "--os linux --arch arm\n", 9},
+		"readable by others":   {nil, share + run, "other accounts can access it", 1},
+		"hint makes it usable": {nil, share + `mv "a file" "it's"; sh "it's" 2>&1 | sed 's/.*run: //' | sh; sh "it's"`, "secret for amd64.", 0},
+		"help needs no secret": {nil, share + run + " --help", "Usage:", 0},
+	} {
 		t.Run(name, func(t *testing.T) {
-			dir, tmp := t.TempDir(), t.TempDir()
-			uname := []byte("#!/bin/sh\n[ $1 = -s ] && echo Linux || echo ${MACHINE:-x86_64}\n")
-			if err := errors.Join(os.WriteFile(filepath.Join(dir, "a file"), x.content, 0o600), os.WriteFile(filepath.Join(dir, "uname"), uname, 0o700)); err != nil {
+			b.Others = x.others
+			content, err := b.Encode()
+			if err != nil {
 				t.Fatal(err)
 			}
-			cmd := exec.CommandContext(t.Context(), "sh", "-c", x.command)
-			cmd.Dir, cmd.Env = dir, []string{"PATH=" + dir + ":" + os.Getenv("PATH"), "TMPDIR=" + tmp, "HOME=" + tmp}
-			if out, err := cmd.CombinedOutput(); cmd.ProcessState.ExitCode() != x.exit || !strings.Contains(string(out), x.words) {
-				t.Errorf("want exit %d and %q, got %v: %s", x.exit, x.words, err, out)
-			}
-			if left, _ := os.ReadDir(tmp); len(left) > 0 {
-				t.Errorf("the script left %v", left)
-			}
+			runJoinScript(t, content, x.command, x.exit, x.words)
 		})
 	}
 }

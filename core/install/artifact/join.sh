@@ -2,14 +2,15 @@
 # This file installs the fleet agent on this machine, or updates an installed agent.
 # Usage: sh FILE [--at-boot [--serial-command COMMAND]] [flags of agentd enroll]
 # With --at-boot, it installs only a service that joins at the next boot, for a disk image.
-# `fleet artifact bundle` wrote the file. A tar archive follows the script. Do not edit the file.
+# `fleet admit` or `fleet artifact bundle` wrote the file. A tar archive follows the script. Do not edit the file.
 if [ "$(head -n 1 "$0" 2>/dev/null)" = "$(printf '#!/bin/sh\r')" ]; then # these comments hide a CR from the shell
   echo "fleet-join: a transfer has changed the line ends; copy the file again in binary mode" >&2 #
   exit 9 #
 fi #
 set -eu
 version=@VERSION@
-platform=@PLATFORM@
+platforms=@PLATFORMS@
+shared=@SHARED@
 plane=@PLANE@
 pin=@PIN@
 lines=@LINES@
@@ -20,6 +21,8 @@ fail() {
   exit "$1"
 }
 damaged() { fail 9 "$0 is incomplete or damaged; copy the file again, and compare its SHA-256"; }
+contains() { case " $1 " in *" $2 "*) ;; *) return 1 ;; esac; }
+quoted() { printf "'%s'" "$(printf %s "$1" | sed "s/'/'\\\\''/g")"; }
 payload() { LC_ALL=C tail -n "+$((lines + 1))" <"$0"; }
 
 usage() {
@@ -56,8 +59,18 @@ fi
 { [ -f "$0" ] && head -n 2 <"$0" | grep -q 'fleet agent'; } ||
   fail 2 "the script cannot read itself from a pipe; save it as a file, and run: sh FILE"
 here=$(uname -s | tr '[:upper:]' '[:lower:]')/$(uname -m | sed 's/x86_64/amd64/; s/aarch64/arm64/; s/^armv[678]l$/arm/')
-[ "$here:$platform" != linux/arm64:linux/arm ] || here=$platform # a 64-bit kernel can run 32-bit programs
-[ "$here" = "$platform" ] || fail 9 "this file is for $platform, but this machine is $here"
+platform=$here
+[ "$here" != linux/arm64 ] || contains "$platforms" "$here" || platform=linux/arm # a 64-bit kernel can run 32-bit programs
+contains "$platforms" "$platform" ||
+  fail 9 "this file is for $platforms, but this machine is $here; write it again with --os ${here%/*} --arch ${here#*/}"
+prefix=${platform#*/}.
+[ "$platform" != "${platforms%% *}" ] || prefix=
+if [ -z "$help" ] && contains "$shared" admission; then
+  case $(ls -lLd -- "$0") in
+  ????------*) ;;
+  *) fail 1 "$0 contains a secret, but other accounts can access it; run: chmod 600 $(quoted "$0")" ;;
+  esac
+fi
 for tool in tar gzip mktemp tail wc; do
   command -v "$tool" >/dev/null || fail 9 "this machine has no $tool"
 done
@@ -75,7 +88,11 @@ trap 'exit 143' TERM
 # A directory can be full, or mounted with noexec. The script then tries the next one.
 unpack() {
   dir=$(mktemp -d "$1/fleet-join.XXXXXX") || return 1
-  payload | tar -xf - -C "$dir" || return 1
+  # shellcheck disable=SC2086 # one word per file
+  payload | tar -xf - -C "$dir" $shared "${prefix}manifest.json" "${prefix}manifest.json.sig" "${prefix}agent.tar.gz" || return 1
+  for file in manifest.json manifest.json.sig agent.tar.gz; do
+    [ -z "$prefix" ] || mv "$dir/$prefix$file" "$dir/$file" || return 1
+  done
   gzip -t "$dir/agent.tar.gz" || damaged
   gzip -dc "$dir/agent.tar.gz" | tar -xf - -C "$dir" && "$dir/agentd" version >/dev/null 2>&1
 }
@@ -95,6 +112,7 @@ if [ -n "$at_boot" ]; then
   sh "$dir/firstboot.sh" install "$0" --plane "$plane" "$@"
   exit
 fi
+[ ! -e "$dir/admission" ] || set -- --admission "$dir/admission" "$@" # firstboot.sh finds the file itself
 "$dir/agentd" enroll --plane "$plane" --artifact-signers "$dir/artifact-signers" --initial-signers "$dir/signers" "$@"
 exit
 # fleet.bundle/v1

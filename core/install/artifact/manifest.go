@@ -132,6 +132,16 @@ func SupportedPlatform(goos, goarch string) bool {
 	return false
 }
 
+// Processors returns the GOARCH values that fleet supports on an operating system.
+func Processors(goos string) (found []string) {
+	for _, p := range platforms {
+		if goarch, ok := strings.CutPrefix(p, goos+"/"); ok {
+			found = append(found, goarch)
+		}
+	}
+	return found
+}
+
 // plainName matches a valid file name. It is compiled on first use to keep startup fast.
 var plainName = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._-]{0,127}$`) })
 

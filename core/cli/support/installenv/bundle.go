@@ -1,0 +1,89 @@
+package installenv
+
+import (
+	"cmp"
+	"context"
+
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/install/artifact"
+	"fleet.example/fleet/core/keyring"
+	"fleet.example/fleet/core/protocol/signerfile"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/localstate"
+)
+
+// BundleSpec says what a bundle contains.
+type BundleSpec struct {
+	OS string
+	// Arch is a GOARCH, or "" for every processor that this workstation has an artifact for.
+	Arch string
+	// SignersFile has the keys whose orders a new machine accepts. The default is the team, or else the login key.
+	SignersFile string
+}
+
+// Bundle returns a bundle without secrets for the plane. Its agents include this workstation's plugins.
+func (e *Env) Bundle(ctx context.Context, p *localstate.Plane, spec BundleSpec) (b artifact.Bundle, err error) {
+	b.PlaneURL = p.URL()
+	if p.Team() != nil && spec.SignersFile == "" {
+		if b.Team, err = p.Lists().ForMachines(); err != nil {
+			return b, err
+		}
+		b.Signers = b.Team.Keys
+	} else if b.Signers, err = e.bundleSigners(spec.SignersFile, p); err != nil {
+		return b, err
+	}
+	if err := e.addAgents(&b, spec); err != nil {
+		return b, err
+	}
+	b.Pin, err = localstate.CurrentPin(ctx, p.URL(), p.RootsPEM())
+	return b, err
+}
+
+// addAgents adds the artifacts, and the keys that verify them.
+func (e *Env) addAgents(b *artifact.Bundle, spec BundleSpec) error {
+	artifacts, err := e.Artifacts()
+	if err != nil {
+		return err
+	}
+	processors := artifact.Processors(spec.OS)
+	if spec.Arch != "" || processors == nil {
+		processors = []string{spec.Arch}
+	}
+	b.ArtifactSigners = artifacts.Signers
+	var agents []*artifact.Artifact
+	var missing error
+	for _, goarch := range processors {
+		recipe, err := artifacts.WithAll(spec.OS, goarch)
+		if fault.CodeOf(err) == "no_artifact" {
+			missing = cmp.Or(missing, err)
+			continue
+		}
+		if err != nil {
+			return err
+		}
+		agent, err := recipe.Signed()
+		if err != nil {
+			return err
+		}
+		agents = append(agents, agent)
+		b.ArtifactSigners = b.ArtifactSigners.For(agent)
+	}
+	if agents == nil {
+		return missing
+	}
+	b.Artifact = agents[0]
+	b.Others = agents[1:]
+	return nil
+}
+
+// bundleSigners returns the keys in a file, or else the key with which the user logged in.
+func (e *Env) bundleSigners(file string, p *localstate.Plane) ([]wire.Signer, error) {
+	if file != "" {
+		return keyring.ReadSigners(e.Call.Call, file)
+	}
+	if p.Login().PublicKey() == "" {
+		return nil, fault.Usagef("your public login key is not stored on this workstation").WithHint("log in again, or specify the signers with --signers FILE")
+	}
+	keys, _, err := signerfile.Read([]byte(p.Login().PublicKey()))
+	return keys, err
+}
