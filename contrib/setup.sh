@@ -25,7 +25,7 @@ root=no
 if [ "$(id -u)" = 0 ]; then root=yes; fi
 packages="$keys $sshd"
 case ${1:-} in
-demo) if [ $root = yes ]; then packages="$packages $host"; fi ;;
+demo) if [ $root = yes ]; then packages="$packages $host"; else packages=$keys; fi ;;
 test) packages="$packages $judges $packaging $database $neighbours"; if [ $root = yes ]; then packages="$packages $host $accounts mmdebstrap"; fi ;;
 check) packages="$packages $judges $packaging $database $neighbours $linters"; if [ $root = yes ]; then packages="$packages $host $accounts mmdebstrap"; fi ;;
 *) echo "usage: contrib/setup.sh demo|test|check [--list]" >&2; exit 2 ;;

@@ -7,6 +7,8 @@ import (
 	"net"
 	"os"
 	"os/exec"
+	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -20,9 +22,6 @@ import (
 // TestSmokeDemo runs the real programs from the install to the uninstall. It uses a temporary home directory and a
 // crontab of its own, so that it leaves the account as it is.
 func TestSmokeDemo(t *testing.T) {
-	if _, err := loopback.FindSSHD(); err != nil {
-		t.Skip(err)
-	}
 	bin, err := programs.Made()
 	if err != nil {
 		t.Fatal(err)
@@ -31,6 +30,22 @@ func TestSmokeDemo(t *testing.T) {
 	if out, err := exec.Command("go", "build", "-o", tools, "./terminal", "../test/lab/cmd/loopback").CombinedOutput(); err != nil {
 		t.Fatalf("go failed: %v, output %s", err, out)
 	}
+	env := []string{"SCOPE=user", "FLEET_BIN=" + bin, "DEMO_TOOLS=" + tools}
+	t.Run("over SSH", func(t *testing.T) {
+		if _, err := loopback.FindSSHD(); err != nil {
+			t.Skip(err)
+		}
+		t.Parallel()
+		runDemo(t, "$ fleet install ", env)
+	})
+	t.Run("without sshd", func(t *testing.T) {
+		t.Parallel()
+		runDemo(t, "$ sh join-box.sh", append(slices.Clone(env), "DEMO_SSHD=no"))
+	})
+}
+
+// runDemo runs the script, which must add its machine with the given command, and leave no agent behind.
+func runDemo(t *testing.T, adds string, env []string) {
 	home, err := os.MkdirTemp("", "h") // short, because it holds sockets
 	if err != nil {
 		t.Fatal(err)
@@ -40,21 +55,29 @@ func TestSmokeDemo(t *testing.T) {
 	if err := programs.WriteExecutable(home+"/bin/crontab", []byte(crontab)); err != nil {
 		t.Fatal(err)
 	}
-	addr, err := port.Reserve()
-	if err != nil {
-		t.Fatal(err)
-	}
-	_, planePort, _ := net.SplitHostPort(addr)
 
 	ctx, cancel := context.WithTimeout(t.Context(), 15*time.Minute)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, "./demo.sh")
-	cmd.Env = append(os.Environ(), "SCOPE=user", "FLEET_BIN="+bin, "DEMO_TOOLS="+tools, "DEMO_HOME="+home, "DEMO_PORT="+planePort)
+	cmd.Env = slices.Concat(os.Environ(), env, []string{"DEMO_HOME=" + home, "DEMO_PORT=" + reservePort(t), "DEMO_DEPOT_PORT=" + reservePort(t)})
 	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) } // the script cleans up
 	cmd.WaitDelay = time.Minute
-	if out, err := cmd.CombinedOutput(); err != nil || !strings.Contains(string(out), "$ fleet audit verify") {
-		t.Fatalf(`the command: got error %v, output %s; want output containing "$ fleet audit verify" and no error`, err, out)
+	out, err := cmd.CombinedOutput()
+	if err != nil || !strings.Contains(string(out), adds) || !strings.Contains(string(out), "$ fleet audit verify") {
+		t.Fatalf(`the command: got error %v, output %s; want output containing %q and "$ fleet audit verify", and no error`, err, out, adds)
 	}
+	if left, _ := filepath.Glob(home + "/.local/share/fleet-agent/*/current"); left != nil {
+		t.Errorf("the demo left its agent installed: %s", out)
+	}
+}
+
+func reservePort(t *testing.T) string {
+	addr, err := port.Reserve()
+	if err != nil {
+		t.Fatal(err)
+	}
+	_, number, _ := net.SplitHostPort(addr)
+	return number
 }
 
 const crontab = `#!/bin/sh
