@@ -22,7 +22,33 @@ func NearlyMatches(pattern, name string) bool {
 		}
 	}
 	isSignificant := func(r rune) bool { return unicode.IsLetter(r) || unicode.IsDigit(r) || r == '*' || r == '?' }
-	return Match(keepOnly(pattern, isSignificant), keepOnly(name, isSignificant))
+	return Match(keepOnly(pattern, isSignificant), keepOnly(name, isSignificant)) && !splitsWord(pattern, name)
+}
+
+// splitsWord reports whether a pattern such as old-* or *-old asks for a whole word that is only a part of a word in the name, as in
+// oldenburg or harold.
+func splitsWord(pattern, name string) bool {
+	words := wordsOf(name)
+	for part := range strings.SplitSeq(pattern, "*") {
+		letters := lettersOf(part)
+		isDelimited := strings.TrimFunc(part, unicode.IsPunct) != part
+		if isDelimited && letters != "" && !strings.Contains(part, "?") && !isRunOf(words, letters) {
+			return true
+		}
+	}
+	return false
+}
+
+// isRunOf reports whether some consecutive words spell the letters.
+func isRunOf(words []string, letters string) bool {
+	for first := range words {
+		for last := first; last < len(words); last++ {
+			if strings.Join(words[first:last+1], "") == letters {
+				return true
+			}
+		}
+	}
+	return false
 }
 
 // NearValue reports whether two label values differ only in case and punctuation, or one abbreviates the other, as prod and prd
@@ -35,7 +61,7 @@ func NearValue(a, b string) bool {
 	switch {
 	case !sameNumbers(a, b):
 		return false
-	case len(short) < 2:
+	case len(short) < 2, len(wordsOf(a)) != len(wordsOf(b)): // db is not short for db-replica
 		return short == long
 	case strings.HasPrefix(long, short):
 		return true
@@ -79,6 +105,11 @@ func numbersOf(word string) []string {
 		numbers[i] = strings.TrimLeft(numbers[i], "0")
 	}
 	return numbers
+}
+
+// wordsOf returns the runs of letters in a name, in lower case.
+func wordsOf(name string) []string {
+	return strings.FieldsFunc(strings.ToLower(name), func(r rune) bool { return !unicode.IsLetter(r) })
 }
 
 func lettersOf(word string) string { return keepOnly(word, unicode.IsLetter) }
