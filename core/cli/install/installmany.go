@@ -14,6 +14,7 @@ import (
 	"fleet.example/fleet/core/install"
 	"fleet.example/fleet/core/install/addplugins"
 	"fleet.example/fleet/core/install/artifact"
+	"fleet.example/fleet/core/invocation/factory"
 	"fleet.example/fleet/core/plugin"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/remote/fanout"
@@ -112,7 +113,7 @@ func (r hostsRun) install(ctx context.Context, at *fanout.One, o install.Options
 	m := doc.Machine
 	// If the hosts file renames m, --replace must not delete another machine that already has the new name.
 	o.Replace = o.Replace && (o.Name == "" || o.Name == m.Name)
-	what.Changes, err = r.apply(ctx, m, o)
+	what.Changes, err = r.apply(ctx, at.Call, m, o)
 	what.Machine, what.Words = &lookup.Machine{ID: m.ID, Name: m.Name}, o.Host+"  "+m.Presence+changeWords("; changed ", what.Changes)+keptWords(*m, o)
 	noteLeftGroups(at, *m, o)
 	if note := doc.Artifact.Note; note != "" {
@@ -131,10 +132,10 @@ func (r hostsRun) install(ctx context.Context, at *fanout.One, o install.Options
 }
 
 // apply gives m the name and labels from the hosts file. It returns the changes that it has made.
-func (r hostsRun) apply(ctx context.Context, m *wire.Machine, o install.Options) (made []wire.FieldChange, _ error) {
+func (r hostsRun) apply(ctx context.Context, c *factory.Call, m *wire.Machine, o install.Options) (made []wire.FieldChange, _ error) {
 	name, labels := differences(*m, o)
 	if name != nil {
-		if _, err := planeops.Rename(ctx, r.plane, r.client, m.ID, o.Name); err != nil {
+		if _, err := planeops.RenameDevice(ctx, c, r.plane, r.client, *m, o.Name); err != nil {
 			return nil, err
 		}
 		m.Name = o.Name

@@ -6,15 +6,12 @@ import (
 
 	"fleet.example/fleet/core/cli/support/planeops"
 	"fleet.example/fleet/core/cli/support/releasecmd"
-	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/invocation/factory"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/remote/fanout"
 	"fleet.example/fleet/core/remote/reach"
-	"fleet.example/fleet/core/text/naming"
-	"fleet.example/fleet/core/workstation/localstate"
 	"fleet.example/fleet/core/workstation/lookup"
 )
 
@@ -62,21 +59,9 @@ func runRename(ctx context.Context, c *factory.Call, via reach.Reach, opts renam
 		return err
 	}
 	former := m.Name
-	signed, err := plane.Entries().Get(m.ID)
+	m, err = planeops.RenameDevice(ctx, c, plane, client, m, opts.name)
 	if err != nil {
 		return err
-	}
-	m, err = planeops.Rename(ctx, plane, client, m.ID, opts.name)
-	if err != nil {
-		return err
-	}
-	if err := relabelDeleted(c.Factory.Dirs, plane, signed, opts.name); err != nil {
-		return err
-	}
-	if err := relabelReplaced(ctx, plane, client, former, opts.name); err != nil {
-		const label = naming.ReplacedLabel + "="
-		c.Notef("fleet: warning: cannot update the devices that %s replaced: %s; run: %s", former, fault.Of(err).Msg,
-			command.Quote("fleet", "label", "-l", label+former, label+opts.name))
 	}
 	for _, other := range planeops.Namesakes(ctx, client, planeops.KnownLinks(plane), m.ID, m.Name) {
 		c.Notef("fleet: %s", other.Advice())
@@ -85,57 +70,4 @@ func runRename(ctx context.Context, c *factory.Call, via reach.Reach, opts renam
 	opts.catchUp.Add(m.ID)
 	defer opts.catchUp.Leave(ctx, c, via)
 	return printMachine(c, m)
-}
-
-// relabelReplaced keeps the devices that a machine has replaced in its events, and out of those of the next machine with
-// its former name.
-func relabelReplaced(ctx context.Context, plane *localstate.Plane, client *planeclient.Client, former, name string) error {
-	if former == name || wire.CheckName(former) != nil {
-		return nil
-	}
-	list, err := client.Machines(ctx, wire.MachineFilter{Selector: naming.ReplacedLabel + "=" + former})
-	if err != nil {
-		return err
-	}
-	req := wire.LabelRequest{Set: map[string]string{naming.ReplacedLabel: name}}
-	for _, old := range list.Machines {
-		if old.Labels[naming.ReplacedLabel] != former {
-			continue
-		}
-		signed, err := plane.Entries().Get(old.ID)
-		if err != nil {
-			return err
-		}
-		if _, err := client.Label(ctx, old.ID, req); err != nil {
-			return err
-		}
-		if signed.Labels[naming.ReplacedLabel] != former { // the plane must not get this label signed for other machines (R48)
-			continue
-		}
-		if err := plane.Changes().NoteLabels(old.ID, req); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// relabelDeleted keeps the releases of deleted machines with the machine that has taken their place, whose entry before the
-// rename is "former". A machine that chose its own name has taken nobody's place.
-func relabelDeleted(dirs localstate.Dirs, plane *localstate.Plane, former localstate.TeamEntry, name string) error {
-	if !plane.Team().Mode().HasChain() || former.Name == "" || former.Name == name || former.HasOwnName() {
-		return nil
-	}
-	places, err := dirs.DeletedPlaces(plane.Team())
-	if err != nil {
-		return err
-	}
-	for id, place := range places {
-		if place != former.Name {
-			continue
-		}
-		if err := plane.Changes().NoteLabels(id, wire.LabelRequest{Set: map[string]string{naming.ReplacedLabel: name}}); err != nil {
-			return err
-		}
-	}
-	return nil
 }

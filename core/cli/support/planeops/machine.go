@@ -9,7 +9,6 @@ import (
 	"fleet.example/fleet/core/invocation/factory"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/remote/fanout"
-	"fleet.example/fleet/core/workstation/localstate"
 	"fleet.example/fleet/core/workstation/lookup"
 )
 
@@ -19,29 +18,6 @@ func FindAtPlane(client *planeclient.Client) fanout.Find {
 		m, err := fanout.Undisputed(ctx, c, client, word)
 		return lookup.Machine{ID: m.ID, Name: m.Name}, err
 	}
-}
-
-// Rename renames a machine at the plane. It also updates the two local records that commands look up by name: the
-// machine's SSH link, and the record with its encryption key.
-func Rename(ctx context.Context, p *localstate.Plane, client *planeclient.Client, id, name string) (wire.Machine, error) {
-	if err := p.Entries().CheckNameIsFree(id, name); err != nil {
-		return wire.Machine{}, err
-	}
-	m, err := client.Rename(ctx, id, name)
-	if err != nil {
-		return m, err
-	}
-	if err := p.Changes().NoteName(id, name); err != nil {
-		return m, err
-	}
-	if err := p.Links().Update(ctx, id, func(l *localstate.Link) { l.Name = name }); err != nil {
-		return m, err
-	}
-	if a, err := p.Machines().AudienceKey(id); err == nil && a.Name != "" {
-		a.Name = name
-		return m, p.Machines().KeepAudienceKey(id, a)
-	}
-	return m, nil
 }
 
 // UnknownPerson improves a "not found" error by saying whether the user does not exist or is invited but has

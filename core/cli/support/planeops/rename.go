@@ -1,0 +1,110 @@
+package planeops
+
+import (
+	"context"
+
+	"fleet.example/fleet/core/client/planeclient"
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/invocation/factory"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/naming"
+	"fleet.example/fleet/core/workstation/localstate"
+)
+
+// RenameDevice renames a machine, and makes the releases of the devices that it has replaced follow it (R53).
+func RenameDevice(ctx context.Context, c *factory.Call, plane *localstate.Plane, client *planeclient.Client, m wire.Machine, name string) (wire.Machine, error) {
+	signed, err := plane.Entries().Get(m.ID)
+	if err != nil {
+		return m, err
+	}
+	renamed, err := Rename(ctx, plane, client, m.ID, name)
+	if err != nil {
+		return m, err
+	}
+	if err := relabelDeleted(c.Factory.Dirs, plane, signed, name); err != nil {
+		return renamed, err
+	}
+	if err := relabelReplaced(ctx, plane, client, m.Name, name); err != nil {
+		const label = naming.ReplacedLabel + "="
+		c.Notef("fleet: warning: cannot update the devices that %s replaced: %s; run: %s", m.Name, fault.Of(err).Msg,
+			command.Quote("fleet", "label", "-l", label+m.Name, label+name))
+	}
+	return renamed, nil
+}
+
+// Rename renames a machine at the plane. It also updates the two local records that commands look up by name: the
+// machine's SSH link, and the record with its encryption key.
+func Rename(ctx context.Context, p *localstate.Plane, client *planeclient.Client, id, name string) (wire.Machine, error) {
+	if err := p.Entries().CheckNameIsFree(id, name); err != nil {
+		return wire.Machine{}, err
+	}
+	m, err := client.Rename(ctx, id, name)
+	if err != nil {
+		return m, err
+	}
+	if err := p.Changes().NoteName(id, name); err != nil {
+		return m, err
+	}
+	if err := p.Links().Update(ctx, id, func(l *localstate.Link) { l.Name = name }); err != nil {
+		return m, err
+	}
+	if a, err := p.Machines().AudienceKey(id); err == nil && a.Name != "" {
+		a.Name = name
+		return m, p.Machines().KeepAudienceKey(id, a)
+	}
+	return m, nil
+}
+
+// relabelReplaced keeps the devices that a machine has replaced in its events, and out of those of the next machine with
+// its former name.
+func relabelReplaced(ctx context.Context, plane *localstate.Plane, client *planeclient.Client, former, name string) error {
+	if former == name || wire.CheckName(former) != nil {
+		return nil
+	}
+	list, err := client.Machines(ctx, wire.MachineFilter{Selector: naming.ReplacedLabel + "=" + former})
+	if err != nil {
+		return err
+	}
+	req := wire.LabelRequest{Set: map[string]string{naming.ReplacedLabel: name}}
+	for _, old := range list.Machines {
+		if old.Labels[naming.ReplacedLabel] != former {
+			continue
+		}
+		signed, err := plane.Entries().Get(old.ID)
+		if err != nil {
+			return err
+		}
+		if _, err := client.Label(ctx, old.ID, req); err != nil {
+			return err
+		}
+		if signed.Labels[naming.ReplacedLabel] != former { // the plane must not get this label signed for other machines (R48)
+			continue
+		}
+		if err := plane.Changes().NoteLabels(old.ID, req); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// relabelDeleted keeps the releases of deleted machines with the machine that has taken their place, whose entry before the
+// rename is "former". A machine that chose its own name has taken nobody's place.
+func relabelDeleted(dirs localstate.Dirs, plane *localstate.Plane, former localstate.TeamEntry, name string) error {
+	if !plane.Team().Mode().HasChain() || former.Name == "" || former.Name == name || former.HasOwnName() {
+		return nil
+	}
+	places, err := dirs.DeletedPlaces(plane.Team())
+	if err != nil {
+		return err
+	}
+	for id, place := range places {
+		if place != former.Name {
+			continue
+		}
+		if err := plane.Changes().NoteLabels(id, wire.LabelRequest{Set: map[string]string{naming.ReplacedLabel: name}}); err != nil {
+			return err
+		}
+	}
+	return nil
+}
