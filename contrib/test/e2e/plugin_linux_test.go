@@ -93,6 +93,7 @@ func TestPluginTestOnHost(t *testing.T) { // R40, R41
 		"fleet-service-bad-rude":        {"only commands in the description run before the host key is confirmed", "render refuses names and paths that would add lines to a service file"},
 		"fleet-service-bad-litter":      {"the plugin leaves nothing behind"},
 		"fleet-service-bad-hoard":       {"the plugin leaves nothing behind"},
+		"fleet-service-bad-mortal":      {"the service restarts after a crash"},
 		"fleet-probe-bad-call-unlisted": {"findings have a known code, a detail and a remedy"},
 		"fleet-probe-bad-crash":         {"the plugin starts in time"},
 	}

@@ -83,11 +83,17 @@ func (s service) Restart(ctx context.Context, h sdk.Host, spec sdk.Spec) error {
 	return errors.Join(s.Stop(ctx, h, spec), s.Start(ctx, h, spec))
 }
 
+// Status stands in for a supervisor: it restarts a service that exited without Stop, unless the fault is "mortal".
 func (s service) Status(ctx context.Context, h sdk.Host, spec sdk.Spec) (sdk.Status, error) {
 	if _, err := h.Stat(ctx, file(spec)); errors.Is(err, fs.ErrNotExist) {
 		return sdk.Status{State: sdk.StateAbsent}, nil
 	} else if err != nil {
 		return sdk.Status{State: sdk.StateUnknown}, err
+	}
+	if _, err := h.Stat(ctx, file(spec)+".pid"); err == nil && s.fault != "mortal" {
+		if err := s.Start(ctx, h, spec); err != nil {
+			return sdk.Status{State: sdk.StateUnknown}, err
+		}
 	}
 	out, err := s.run(ctx, h, spec, `p=$(cat "$1.pid" 2>/dev/null) && kill -0 "$p" 2>/dev/null && echo "$p"; true`)
 	if err != nil {
