@@ -49,7 +49,9 @@ func (w *world) followsGuideWithoutSSH(depotDir string) {
 	if st, err := os.Stat(script); err != nil || st.Mode().Perm() != 0o700 {
 		w.t.Fatalf("the join script: got %v, error %v; want a file with mode 0700", st, err)
 	}
-	w.check(h.Put("dana", script, "join-kiosk.sh", 0o700))
+	if err := h.Put("dana", script, "join-kiosk.sh", 0o700); err != nil {
+		w.t.Fatal(err)
+	}
 	w.sh(h, "dana", "cd; sh join-kiosk.sh && ./join-kiosk.sh") // it is safe to repeat
 
 	if out := w.typesSection(page, "Work on it"); !strings.Contains(out, "kiosk: published: Soup of the day: lentils\n") {
