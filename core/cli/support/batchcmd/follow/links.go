@@ -236,7 +236,7 @@ func (l *Links) print(ctx context.Context, one *fanout.One, order string, from i
 			one.Notef("fleet: %d bytes of output are missing, because the machine deleted them", to-from)
 		},
 	})
-	if err == nil && exit.Error != "" {
+	if err == nil && exit.Error != "" && exit.End == 0 { // older agents do not put a start error in the output
 		one.Notef("fleet: %s", exit.Error)
 	}
 	return at, err
