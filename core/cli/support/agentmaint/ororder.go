@@ -196,7 +196,7 @@ func (r *orOrder) carryOut(ctx context.Context, machines []lookup.Machine) error
 
 func (r *orOrder) followOrders(ctx context.Context, report *fanout.Report, id string, ordered []batch.Member) error {
 	if r.opts.Detach {
-		watch := follow.Watch{Report: report, Plane: r.client.Results, Batch: id, Incidental: true}
+		watch := follow.Watch{Report: report, Plane: r.client.Results, Machines: r.client.Client, Batch: id, Incidental: true}
 		return watch.Detach(ordered)
 	}
 	return r.client.Follow(ctx, report, id, ordered, false)

@@ -43,6 +43,8 @@ type Watch struct {
 	// Source and Waker can be nil. Without a Source, no output is printed.
 	Source Source
 	Waker  Waker
+	// Machines, if set, lets the watch show when a machine that SSH cannot wake checks in next.
+	Machines Machines
 	// SuggestDepot adds a hint about setting up a depot when a machine's output cannot be fetched.
 	SuggestDepot bool
 	// Incidental is set if the batch is only a side effect of the command. Detach then prints a message instead of the
@@ -219,6 +221,7 @@ func (s *watching) step(ctx context.Context) (done bool) {
 			mayBeStale := machineHolds(m.Order) && time.Now().Before(m.outdatedUntil)
 			proceeds = proceeds || patient || !Stalled(m.Order) || mayBeStale
 			s.explainDelay(m.Member)
+			s.noteCheckIn(ctx, m)
 			s.notePhase(m)
 			s.noteDownload(m)
 			anyOpen = true

@@ -1,0 +1,56 @@
+package follow
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/protocol/wire"
+)
+
+// Machines is the part of the plane's client that knows when a machine last checked in.
+type Machines interface {
+	Machine(ctx context.Context, id string) (wire.Machine, error)
+}
+
+// checkInWithin limits the request for a machine's record, which delays the watch.
+const checkInWithin = 2 * time.Second
+
+// NextCheckIn says when a machine's next check-in is due. The machine must have checked in before.
+func NextCheckIn(row wire.Machine) string {
+	return fmt.Sprintf("next check-in in %.0f s", max(row.IntervalS-*row.LastCheckAgeS, 1))
+}
+
+// noteCheckIn tells a user at a terminal, once per watch, that an order waits only for its machine's next check-in.
+func (s *watching) noteCheckIn(ctx context.Context, m *watched) {
+	isShown := s.Machines != nil && !s.json && !s.Report.IsSilenced()
+	if !isShown || s.said["check-in"] || !s.awaitsCheckIn(m) {
+		return
+	}
+	s.said["check-in"] = true
+	if !command.IsTerminal(s.Report.Notes().Stderr) {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, checkInWithin)
+	defer cancel()
+	row, err := s.Machines.Machine(ctx, m.ID)
+	if err != nil || row.LastCheckAgeS == nil { // a token may be unable to read machines
+		return
+	}
+	name := s.Report.Label(m.Machine)
+	if len(s.members) == 1 {
+		s.notef("fleet: waiting for %s to fetch the order (%s)", name, NextCheckIn(row))
+	} else {
+		s.notef("fleet: machines without SSH fetch the order when they check in (%s: %s)", name, NextCheckIn(row))
+	}
+}
+
+// awaitsCheckIn reports whether an order could start now, but fleet cannot wake its agent.
+func (s *watching) awaitsCheckIn(m *watched) bool {
+	o := m.Order
+	canWake := s.Waker != nil && !m.deaf && s.Waker.Reaches(m.Machine)
+	isHeld := slices.ContainsFunc(o.WaitsFor, func(reason string) bool { return reason != wire.OrderWaitsCheck })
+	return o.State == wire.OrderWaiting && o.Download == nil && !m.started && !isHeld && !canWake
+}
