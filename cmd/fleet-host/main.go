@@ -9,6 +9,7 @@ import (
 	"fleet.example/fleet/core/cli"
 	"fleet.example/fleet/core/cli/support/installenv"
 	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/system/interrupt"
 	"fleet.example/fleet/core/system/maxprocs"
 )
 
@@ -21,6 +22,7 @@ var (
 func main() {
 	widen := time.AfterFunc(20*time.Millisecond, maxprocs.Widen)
 	std := command.OS()
+	std.HasTerminal = interrupt.HasTerminal
 	std.Typing = func() { // with more processors, each keystroke would wake a second thread
 		widen.Stop()
 		maxprocs.Narrow()

@@ -36,7 +36,7 @@ To move files:
   fleet run --fetch   from online or offline machines; --file sends files
 
 To reach a machine without SSH from a script:
-  --via-depot         connects now: for exec, shell, cp and forward
+  --or-depot          connects now: for exec, shell, cp and forward
   --or-order          queues an order: for update, restart and uninstall
 
 To remove a machine:
@@ -56,8 +56,8 @@ var neighbors = map[string]string{
 	"team rm":   "To delete the account at the plane afterwards, use fleet person rm.",
 	"person rm": "To remove a user's keys from the machines, first use fleet team rm.",
 	"cp":        "For machines that may be offline, use fleet run with --file or --fetch.",
-	"shell":     "Without SSH, use --via-depot. Commands such as fleet update have --or-order.",
-	"update":    "Without SSH, use --or-order. Commands such as fleet shell have --via-depot.",
+	"shell":     "Without SSH, scripts use --or-depot. Commands such as update have --or-order.",
+	"update":    "Without SSH, use --or-order. Commands such as fleet shell have --or-depot.",
 }
 
 // nameNeighbors prepends each command's line from neighbors to its help text. "prefix" holds the names of the parent

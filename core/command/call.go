@@ -73,6 +73,7 @@ func (a *App) call(ctx context.Context, inv *invocation, std IO) (*Call, error) 
 	call.Strict = inv.strict
 	call.NoHeader = values.Bool(noHeaderFlag)
 	call.noInput = values.Bool(noInputFlag)
+	call.hasTerminal = std.HasTerminal
 	call.Bind(inv.flags)
 	if inv.leaf != nil {
 		for i, into := range inv.leaf.Positional {

@@ -148,6 +148,8 @@ type IO struct {
 	Dir string
 	// Typing is called when a command begins to relay keystrokes. It can be nil.
 	Typing func()
+	// HasTerminal reports whether the caller has a controlling terminal. If it is nil, the caller has none.
+	HasTerminal func() bool
 
 	atAbort *atomic.Pointer[func()] // see Call.AtAbort
 }
@@ -194,15 +196,16 @@ type Call struct {
 	// Strict turns off the conveniences that are meant for a terminal (see StrictFlag).
 	Strict bool
 
-	ctx     context.Context
-	dir     string
-	noInput bool
-	values  *cli.Context
-	sources map[string]Source
-	line    *invocation
-	app     string
-	atAbort *atomic.Pointer[func()]
-	atEnd   *cleanups // shared with the copies of this Call
+	ctx         context.Context
+	dir         string
+	noInput     bool
+	hasTerminal func() bool
+	values      *cli.Context
+	sources     map[string]Source
+	line        *invocation
+	app         string
+	atAbort     *atomic.Pointer[func()]
+	atEnd       *cleanups // shared with the copies of this Call
 }
 
 // AtEnd registers a function that runs after the command has returned. It is safe for concurrent use.
@@ -289,6 +292,9 @@ func (c *Call) Context() context.Context {
 
 // Input returns standard input as a reader whose reads fail when the command is interrupted.
 func (c *Call) Input() io.Reader { return textfile.Until(c.Context(), c.Stdin) }
+
+// HasTerminal reports whether the caller has a controlling terminal, even if all its streams are redirected.
+func (c *Call) HasTerminal() bool { return c.hasTerminal != nil && c.hasTerminal() }
 
 // NoInput reports whether the person has turned prompts off.
 func (c *Call) NoInput() bool { return c.noInput }

@@ -33,13 +33,13 @@ sed -n 's/^To delete them now: //p' said | sh -e`
 // overviewAtTerminal lists the sessions of a linked machine, of one behind NAT, and of more and more absent ones.
 const overviewAtTerminal = `list() { env -u FLEET_NO_INPUT script -qc 'stty cols 200; fleet sessions --all' /dev/null </dev/null | tee listed; }
 fleet exec desk --via-depot --name night -- true
-fleet sessions --all 2>&1 | grep 'add --via-depot'
+fleet sessions --all 2>&1 | grep 'add --or-depot'
 rm -r .local/state/fleet/planes/*/meetings
 fleet admit away0 --out . >/dev/null 2>&1
 list; grep 'asking desk' listed; grep 'desk .* night' listed; grep 'box .* job' listed; grep 'has never checked in' listed
 test "$(ls .local/state/fleet/planes/*/meetings | grep -c m_)" = 1
 for n in 1 2 3 4 5 6 7 8; do fleet admit away$n --out . >/dev/null 2>&1; done
-list; grep 'add --via-depot' listed; ! grep night listed`
+list; grep 'desk .* night' listed; grep 'away8' listed`
 
 func TestBoxGuideWorks(t *testing.T) {
 	t.Parallel()

@@ -115,7 +115,7 @@ func (s *typedShell) ends(words string) {
 func TestRelayReachesMachineWithoutSSH(t *testing.T) { // R50
 	t.Parallel()
 	w, h, restartDepot := newRelayWorld(t, func(*world) []string { return nil })
-	w.fails(255, "add --via-depot", "exec", "kiosk", "--", "true")
+	w.fails(255, "add --or-depot", "exec", "kiosk", "--", "true")
 	w.fails(9, "over a relayed connection", "stop", "kiosk", "--via-depot")
 
 	shell := w.typing("shell", "kiosk")

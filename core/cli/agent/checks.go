@@ -36,7 +36,7 @@ func runChecks(ctx context.Context, c *factory.Call, via reach.Reach) error {
 	if err != nil {
 		return err
 	}
-	machines, err := selection.Machines(ctx, c, via.Find)
+	machines, err := via.Select(ctx, c, selection)
 	if err != nil {
 		return err
 	}

@@ -25,7 +25,7 @@ func changeState(ctx context.Context, c *factory.Call, via reach.Reach, spec fan
 	if err != nil {
 		return err
 	}
-	machines, err := selection.Machines(ctx, c, via.Find)
+	machines, err := via.Select(ctx, c, selection)
 	if err != nil {
 		return err
 	}

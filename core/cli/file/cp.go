@@ -109,7 +109,7 @@ func runCp(ctx context.Context, c *factory.Call, via reach.Reach, opts cpOptions
 		return plan.marks.finish(plan.toNamedDestination(ctx, c))
 	}
 	selection.Quiet = opts.quiet
-	machines, err := selection.Machines(ctx, c, via.Find)
+	machines, err := via.Select(ctx, c, selection)
 	if err != nil {
 		return err
 	}
@@ -335,7 +335,18 @@ func explainPattern(err error, src, dst copyEnd) error {
 	if !dst.isLocal() || src.resolved != src.path {
 		return f.WithHint("fleet cp does not expand patterns on a machine")
 	}
-	return f.WithHint("fleet cp does not expand patterns on a machine, but rsync does:\n%s", command.Quote("rsync", "-a", "-e", "fleet rsh", src.word, dst.word))
+	return f.WithHint("fleet cp does not expand patterns on a machine, but rsync does:\n%s", command.Quote("rsync", "-a", "-e", rshFor(src.agent), src.word, dst.word))
+}
+
+// rshFor returns the remote shell with which rsync takes the same route as this copy, even in a script.
+func rshFor(agent *reach.Agent) string {
+	switch {
+	case !reach.IsRelayed(agent.Target):
+		return "fleet rsh"
+	case agent.One.Link == nil:
+		return "fleet rsh --or-depot"
+	}
+	return "fleet rsh --via-depot"
 }
 
 // conclude turns a finished summary into copyAll's results, with an error if anything was not copied.

@@ -36,6 +36,7 @@ func (r *commands) run(ctx context.Context, c *server.Call) int {
 		return 0 // the command has not begun, so the client runs it itself and ignores this exit code
 	}
 	std := command.IO{Stdin: c.Input(), Stdout: c.Writer(quick.Stdout), Stderr: c.Writer(quick.Notice), Getenv: c.Getenv, Notify: c.Notify, Dir: c.Dir}
+	std.HasTerminal = func() bool { return c.ClientStreams()&quick.HasTerminal != 0 }
 	return r.runFor(r.planes.With(ctx), c, sshconfig.Person{Environ: c.Environ, Dir: c.Dir}, c.Args, std)
 }
 

@@ -143,7 +143,7 @@ func runExec(ctx context.Context, c *factory.Call, via reach.Reach, opts execOpt
 	if err != nil {
 		return err
 	}
-	machines, err := selection.Machines(ctx, c, via.Find)
+	machines, err := via.Select(ctx, c, selection)
 	if err != nil {
 		return err
 	}

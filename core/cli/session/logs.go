@@ -89,7 +89,7 @@ func runLogs(ctx context.Context, c *factory.Call, via reach.Reach, opts logsOpt
 	if err != nil {
 		return err
 	}
-	machines, err := selection.Machines(ctx, c, via.Find)
+	machines, err := via.Select(ctx, c, selection)
 	if err != nil {
 		return err
 	}

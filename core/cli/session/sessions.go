@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"fleet.example/fleet/core/cli/support/agentmaint"
-	"fleet.example/fleet/core/cli/support/relay"
 	"fleet.example/fleet/core/cli/support/termtable"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
@@ -29,7 +28,7 @@ type sessionsOptions struct {
 	since   string
 }
 
-var sessionsSpec = fanout.Spec{Does: "list its sessions", ReadsOnly: true, Linked: true, LoginOptional: true}
+var sessionsSpec = fanout.Spec{Does: "list its sessions", ReadsOnly: true, Linked: true, LoginOptional: true, RelaysFew: true}
 
 func sessionsCommand(via reach.Reach) *command.Command {
 	var opts sessionsOptions
@@ -74,12 +73,13 @@ func runSessions(ctx context.Context, c *factory.Call, via reach.Reach, opts ses
 	}
 	if opts.since != "" {
 		selection.Spec.LoginOptional = false // an audit must not miss machines
+		selection.Spec.RelaysFew = false
 		return runSessionsSince(ctx, c, via, selection, opts)
 	}
 	if opts.watch && c.JSON {
 		return fault.Usagef("cannot use --json with --watch, which prints continuously").WithHint("use --jsonl")
 	}
-	ctx, machines, err := relay.SelectFew(ctx, c, selection, via.Find)
+	machines, err := via.Select(ctx, c, selection)
 	if err != nil {
 		return err
 	}

@@ -26,7 +26,7 @@ func runSessionsSince(ctx context.Context, c *factory.Call, via reach.Reach, sel
 	if err != nil {
 		return err
 	}
-	machines, err := selection.Machines(ctx, c, via.Find)
+	machines, err := via.Select(ctx, c, selection)
 	if err != nil {
 		return err
 	}

@@ -165,7 +165,13 @@ func logIn(c *command.Call, p *localstate.Plane, client *planeclient.Client, key
 // the command is not using a token or an automatic login.
 func (f *Factory) CanRenewLogin() bool {
 	p, err := f.Plane()
-	return err == nil && !f.Identity.HasToken() && f.Identity.selfLoginKey(p) == nil && p.Login().Key() != ""
+	return err == nil && f.ActsAsUser() && p.Login().Key() != ""
+}
+
+// ActsAsUser reports whether the command relies on a user's login, and not on a token, a job's key or a limited key.
+func (f *Factory) ActsAsUser() bool {
+	p, err := f.Plane()
+	return err == nil && !f.Identity.HasToken() && f.Identity.selfLoginKey(p) == nil
 }
 
 // RenewLogin logs in again with the key of the last login. The user must have agreed.

@@ -99,6 +99,7 @@ const (
 	StdinTerminal Streams = 1 << iota
 	StderrTerminal
 	StdinPending // standard input has data, or is an open pipe
+	HasTerminal  // fleet has a controlling terminal
 )
 
 // ClientStreams returns r.Streams.

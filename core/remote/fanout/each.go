@@ -59,7 +59,7 @@ func (s Spec) Over(ctx context.Context, c *command.Call, pace Pace, machines []l
 
 // wouldDo is the Do function for a dry run. It describes the action without connecting.
 func (s *Selection) wouldDo(_ context.Context, o *One) (Outcome, error) {
-	if s.Spec.Linked && o.Link == nil && !cmdflags.RelayOptionsOf(o.Call.Call).ViaDepot {
+	if s.Spec.Linked && o.Link == nil && !o.Relayed && !cmdflags.RelayOptionsOf(o.Call.Call).ViaDepot {
 		return Outcome{}, NoDestination(o.Call, o.Machine)
 	}
 	words := "would " + s.Spec.Does
@@ -137,7 +137,8 @@ func (s *Selection) each(ctx context.Context, c *factory.Call, machines []lookup
 	switch {
 	case table != nil:
 		layout.Successes = NoSuccesses
-	case s.Spec.Streams && !s.DryRun:
+	case s.DryRun:
+	case s.Spec.Streams, slices.ContainsFunc(machines, func(m lookup.Machine) bool { return m.Relayed }):
 		layout.Successes = AsArrived
 	}
 	report := NewReport(c, machines, layout)
@@ -148,11 +149,7 @@ func (s *Selection) each(ctx context.Context, c *factory.Call, machines []lookup
 	case s.Spec.Cheap:
 		r.pacer.Parallel = noLimit
 	}
-	order := make([]int, len(machines))
-	for i := range order {
-		order[i] = i
-	}
-	r.run(ctx, order)
+	r.run(ctx, startOrder(machines))
 	err := report.Conclude(Ending{Text: func(c *command.Call, left Left) error {
 		if table != nil {
 			if err := table(report.successes()); err != nil {
@@ -175,6 +172,20 @@ func (s *Selection) each(ctx context.Context, c *factory.Call, machines []lookup
 		return &command.Exit{Status: fault.Partial}
 	}
 	return nil
+}
+
+// startOrder returns the indexes of the machines in the order in which they start. Relayed machines come last, because
+// each occupies a slot of --parallel while it waits for its check-in.
+func startOrder(machines []lookup.Machine) []int {
+	var first, last []int
+	for i, m := range machines {
+		if m.Relayed {
+			last = append(last, i)
+		} else {
+			first = append(first, i)
+		}
+	}
+	return append(first, last...)
 }
 
 // isBroken reports whether a result makes the exit code fault.Partial. A time limit does not in strict mode, or if the

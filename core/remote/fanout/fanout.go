@@ -10,6 +10,7 @@
 //     an update must not stop halfway.
 //   - Results are sorted by name and ID, with web-2 before web-10. With --jsonl, they are printed as soon as they
 //     exist.
+//   - Relayed machines start last, so that the others never wait for a check-in. Text results then appear as they arrive.
 //   - At most one long line of output per machine is kept in memory, except with --group. If the output is read
 //     slowly, the work on the machines waits.
 //
@@ -35,6 +36,7 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/invocation/factory"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/nameset"
 	"fleet.example/fleet/core/text/phrase"
 	"fleet.example/fleet/core/workstation/lookup"
 )
@@ -61,6 +63,8 @@ type Spec struct {
 	NeedsPlane bool
 	// LoginOptional means that the command selects from the links if the login has expired.
 	LoginOptional bool
+	// RelaysFew means that in a terminal, the command reaches a small selection exactly as it reaches one machine.
+	RelaysFew bool
 	// Destructive means that the command cannot be undone. Names and IDs must then be given in full, and using
 	// a selector requires --yes.
 	Destructive bool
@@ -188,6 +192,16 @@ func withoutSSHHint(c *command.Call, machines string) string {
 		}
 	}
 	return ""
+}
+
+// RunInstead returns the fleet run command that does the work of command c on these machines, or else where to read
+// about it.
+func RunInstead(c *command.Call, labels []string) string {
+	instead := withoutSSHHint(c, command.Quote(strings.Join(nameset.Fold(labels), ",")))
+	if !strings.HasPrefix(instead, "fleet ") || len(instead) > maxRepeat {
+		return "see fleet help run"
+	}
+	return instead
 }
 
 // ExitOutcome converts the result of a command that has printed its output, including its exit code, to a

@@ -307,3 +307,20 @@ func TestHintQuotesNameOfMachine(t *testing.T) {
 
 // endOfFirst ends each JSON line about the first machine.
 const endOfFirst = `"machine_id":"m_00000000000000000000000000","machine_name":"box-0"}` + "\n"
+
+func TestLinkedMachinesDoNotWaitForRelayedOnes(t *testing.T) {
+	all := machines(4)
+	for _, i := range []int{0, 2} {
+		all[i].Link = nil
+		all[i].Relayed = true
+	}
+	u := &use{spec: Spec{Does: "drain", Linked: true}, machines: all, do: func(context.Context, *One) (Outcome, error) {
+		return Outcome{Words: "done"}, nil
+	}}
+	if out, _, _ := u.run(t, "--all --parallel 1"); out != "box-1  done\nbox-3  done\nbox-0  done\nbox-2  done\n" {
+		t.Errorf("want the results of the linked machines first, got:\n%s", out)
+	}
+	if out, errOut, exit := u.run(t, "--all --dry-run"); exit != 0 || !strings.HasPrefix(out, "box-0  would drain\n") {
+		t.Errorf("want a sorted dry run that includes relayed machines, got exit %d:\n%s%s", exit, out, errOut)
+	}
+}

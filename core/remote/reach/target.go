@@ -34,12 +34,22 @@ func IsRelayed(t Target) bool {
 type Reach struct {
 	// Find resolves a MACHINE argument.
 	Find fanout.Find
+	// FindMany, if set, implements Select. It also decides which machines need a relay.
+	FindMany func(ctx context.Context, c *factory.Call, selection *fanout.Selection) ([]lookup.Machine, error)
 	// Open prepares the connection to the agent of one machine.
 	Open func(ctx context.Context, c *factory.Call, m lookup.Machine) (Target, error)
 	// OpenRelay is like Open, for a machine that waits at a depot. Package relay calls it.
 	OpenRelay func(ctx context.Context, c *factory.Call, m lookup.Machine, pass *wire.RelayPass) (Target, error)
 	// Behalf is set only when the mux runs a command for another fleet process. It represents that process.
 	Behalf Behalf
+}
+
+// Select returns the machines of a selection, for a command that connects to them.
+func (via Reach) Select(ctx context.Context, c *factory.Call, selection *fanout.Selection) ([]lookup.Machine, error) {
+	if via.FindMany != nil {
+		return via.FindMany(ctx, c, selection)
+	}
+	return selection.Machines(ctx, c, via.Find)
 }
 
 // Unreachable reports whether the error means that no agent answered. Either the agent is down, or

@@ -62,6 +62,9 @@ func StopScript(sig os.Signal) {
 	time.Sleep(time.Second) // wait, because the signal may be delivered to another thread
 }
 
+// HasTerminal reports whether this process has a controlling terminal.
+func HasTerminal() bool { return foreground() != -1 }
+
 // foreground returns the foreground process group of the controlling terminal, or -1.
 func foreground() int {
 	fd, err := syscall.Open("/dev/tty", syscall.O_RDONLY|syscall.O_NONBLOCK|syscall.O_CLOEXEC, 0)

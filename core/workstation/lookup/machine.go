@@ -17,6 +17,8 @@ type Machine struct {
 	Link *localstate.Link
 	// LeftOut, if set, says why the command must do nothing on the machine. The machine counts as failed.
 	LeftOut error
+	// Relayed means that the command will use a relayed connection, because the machine has no link.
+	Relayed bool
 }
 
 // Label returns the machine's printable name, or its ID if it has no name.

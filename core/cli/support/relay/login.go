@@ -67,7 +67,7 @@ func (m *opener) relayWithLogin(ctx context.Context, c *factory.Call, machine lo
 }
 
 func (m *opener) findWithLogin(ctx context.Context, c *factory.Call, word string) (machine lookup.Machine, err error) {
-	if !wantsRelay(ctx, c, lookup.Machine{}) {
+	if !m.wantsRelay(ctx, c, lookup.Machine{}) {
 		return m.find(ctx, c, word)
 	}
 	err = m.withLogin(ctx, c, func() (err error) {

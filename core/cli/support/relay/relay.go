@@ -2,9 +2,10 @@
 //
 // # Invariants
 //
-//   - Without --via-depot, only a command at a terminal for one machine asks for a relayed connection. The machine has no
-//     link, or SSH refuses a team member's login. A wrong host key never leads to a relayed connection, and neither does
-//     a link through sudo. SelectFew extends this to the machines of a small selection.
+//   - A command uses a machine's link if it has one, and otherwise a relayed connection. Scripts must ask for that: see
+//     chooseRoute. Without --via-depot, a linked machine is relayed only if SSH rejects the login of a team member at a
+//     terminal. A wrong host key never leads to a relayed connection, and neither does a link through sudo.
+//   - In a selection, linked machines never wait for relayed ones, and absent machines get no order.
 //   - A stored relayed connection is tried before a new one is asked for, and needs no plane as long as its machine is at
 //     the depot.
 //   - The plane only explains why a machine does not come. It cannot make a command trust a connection.
@@ -28,6 +29,7 @@ import (
 	"time"
 
 	"fleet.example/fleet/core/cli/support/batchcmd"
+	"fleet.example/fleet/core/cli/support/batchcmd/follow"
 	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/depot"
@@ -46,6 +48,7 @@ func Commands(links reach.Reach, build func(reach.Reach) []*command.Command) []*
 	m := &opener{links: links, failed: map[string]error{}, unused: map[string]*localstate.Relay{}}
 	via := links
 	via.Find = m.findWithLogin
+	via.FindMany = m.findMany
 	via.Open = m.open
 	commands := build(via)
 	addFlags(commands)
@@ -62,9 +65,12 @@ func addFlags(commands []*command.Command) {
 	}
 }
 
-// meeter has the relays of one command line. It is safe for concurrent use.
+// opener has the relays of one command line. It is safe for concurrent use.
 type opener struct {
 	links reach.Reach
+	// findMany sets these fields of a selection's situation before the work begins. The streams of a selected machine
+	// are never terminals, so its own call cannot tell.
+	few, interactive bool
 
 	mu     sync.Mutex // held while the command asks for relays
 	client *batchcmd.Client
@@ -79,22 +85,10 @@ type opener struct {
 	unused   map[string]*localstate.Relay // asked for by this command, and not connected yet
 }
 
-// wantsRelay reports whether the command meets a machine, instead of using its link.
-func wantsRelay(ctx context.Context, c *factory.Call, m lookup.Machine) bool {
-	if cmdflags.RelayOptionsOf(c.Call).ViaDepot || isAllowed(ctx, m) {
-		return true
-	}
-	if m.Link != nil || !c.Interactive() || fanout.Selected(ctx) != nil {
-		return false
-	}
-	chosen, err := c.Factory.RelayDepot()
-	return err != nil || chosen != nil
-}
-
 // find is a fanout.Find. It trusts the plane's names no further than an order does.
 func (m *opener) find(ctx context.Context, c *factory.Call, word string) (lookup.Machine, error) {
 	p, err := c.Factory.Plane()
-	if err != nil || !wantsRelay(ctx, c, lookup.Machine{}) {
+	if err != nil || !m.wantsRelay(ctx, c, lookup.Machine{}) {
 		return m.links.Find(ctx, c, word)
 	}
 	if _, linked, _ := p.Links().Find(word, true); !linked {
@@ -143,7 +137,7 @@ var errNotInMux = errors.New("the mux does not request relayed connections")
 
 // open implements reach.Reach.Open. At a relay, it returns when the machine has answered.
 func (m *opener) open(ctx context.Context, c *factory.Call, machine lookup.Machine) (reach.Target, error) {
-	if !wantsRelay(ctx, c, machine) {
+	if !m.wantsRelay(ctx, c, machine) {
 		t, err := m.openLink(ctx, c, machine)
 		if err != nil || !m.isLockedOut(ctx, c, machine, t) {
 			return t, err
@@ -194,7 +188,7 @@ func (m *opener) isLockedOut(ctx context.Context, c *factory.Call, machine looku
 	if machine.Link == nil || machine.Link.Sudo() || m.links.Behalf != nil {
 		return false
 	}
-	if !isFew(ctx) && !wantsRelay(ctx, c, lookup.Machine{}) {
+	if !m.situationOf(c, machine, fanout.Selected(ctx) != nil).isAttended() {
 		return false
 	}
 	p, err := c.Factory.Plane()
@@ -238,10 +232,13 @@ func (m *opener) requestRelay(ctx context.Context, c *factory.Call, p *localstat
 	}
 	machines := []lookup.Machine{machine}
 	if all := fanout.Selected(ctx); all != nil && !m.asked {
-		machines = slices.DeleteFunc(slices.Clone(all), func(other lookup.Machine) bool {
-			isWanted := other.ID == machine.ID || wantsRelay(ctx, c, other)
-			return !isWanted || p.Relays().Get(other.ID) != nil
-		})
+		viaDepot := cmdflags.RelayOptionsOf(c.Call).ViaDepot
+		for _, other := range all {
+			isWanted := other.Relayed || (viaDepot && other.LeftOut == nil)
+			if isWanted && other.ID != machine.ID && p.Relays().Get(other.ID) == nil {
+				machines = append(machines, other)
+			}
+		}
 	} else if err := m.announceWait(ctx, c.Call, machine); err != nil {
 		return nil, err
 	}
@@ -313,7 +310,7 @@ func (m *opener) announceWait(ctx context.Context, c *command.Call, machine look
 	if machine.Link == nil {
 		asking = "no link to " + machine.Label() + "; asking it"
 	}
-	m.notef(c, "%s to connect through the depot (next check-in in %.0f s)", asking, max(row.IntervalS-*row.LastCheckAgeS, 1))
+	m.notef(c, "%s to connect through the depot (%s)", asking, follow.NextCheckIn(row))
 	return nil
 }
 
@@ -342,17 +339,16 @@ func withdrawOrder(ctx context.Context, p *localstate.Plane, client *planeclient
 func (m *opener) openLink(ctx context.Context, c *factory.Call, machine lookup.Machine) (reach.Target, error) {
 	t, err := m.links.Open(ctx, c, machine)
 	if err != nil {
-		return nil, suggestViaDepot(c, err)
+		return nil, suggestRelay(c, err)
 	}
-	reach.Explain(t, func(err error) error { return suggestViaDepot(c, err) })
+	reach.Explain(t, func(err error) error { return suggestRelay(c, err) })
 	return t, nil
 }
 
-// suggestViaDepot adds --via-depot to the hint of an error that says that SSH does not reach a machine, or
-// does not let the person in.
-func suggestViaDepot(c *factory.Call, err error) error {
+// suggestRelay extends the hint of an error if a relay could reach the machine that SSH cannot.
+func suggestRelay(c *factory.Call, err error) error {
 	f := fault.Of(err)
-	if f == nil || (f.Code != "unreachable" && f.Code != "no_destination" && f.Code != wire.CodeAuthFailed) {
+	if f == nil || relayFlagFor(f.Code) == "" {
 		return err
 	}
 	if p, unknown := c.Factory.Plane(); unknown == nil && p.Login().HasLimitedKey() { // the usual hint would void the limits
@@ -362,5 +358,17 @@ func suggestViaDepot(c *factory.Call, err error) error {
 	if chosen, _ := c.Factory.RelayDepot(); chosen == nil {
 		return err
 	}
-	return f.WithHint("%s", strings.TrimSpace("to connect through the depot, add --via-depot\n"+f.Hint))
+	return f.WithHint("%s", strings.TrimSpace("to connect through the depot, add "+relayFlagFor(f.Code)+"\n"+f.Hint))
+}
+
+// relayFlagFor returns the flag that avoids an error with this code, or "". --via-depot is the last resort, because it
+// also reroutes the machines that SSH reaches.
+func relayFlagFor(code string) string {
+	switch code {
+	case "no_destination":
+		return "--or-depot"
+	case "unreachable", wire.CodeAuthFailed:
+		return "--via-depot"
+	}
+	return ""
 }

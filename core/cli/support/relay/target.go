@@ -190,17 +190,17 @@ func (t *target) watchOrder(ctx context.Context, first bool) error {
 		switch waited := askPlaneAfter + time.Since(began); {
 		case planeErr == nil, waited < explainAfter, ctx.Err() != nil:
 		case (first || t.opener.person.Load() != nil) && t.opener.offersLogin(ctx, t.call, planeErr), !answered && waited >= withoutPlane:
-			return t.errWithoutPlane(planeErr)
+			return errWithoutPlane(t.machine, planeErr)
 		case !explained:
 			explained = true
-			t.opener.notef(t.call.Call, "%s", t.errWithoutPlane(planeErr))
+			t.opener.notef(t.call.Call, "%s", errWithoutPlane(t.machine, planeErr))
 		}
 		if pauses.Wait(ctx) != nil {
 			return nil
 		}
 	}
 	if planeErr != nil {
-		return t.errWithoutPlane(planeErr)
+		return errWithoutPlane(t.machine, planeErr)
 	}
 	return fault.New(fault.Unreachable, wire.CodeNotAtDepot, "%s did not connect to the depot within a minute", t.machine.Label())
 }
@@ -220,9 +220,9 @@ func (t *target) askPlane(ctx context.Context, within time.Duration) (wire.Order
 	return o, err
 }
 
-func (t *target) errWithoutPlane(cause error) error {
+func errWithoutPlane(machine lookup.Machine, cause error) error {
 	f := fault.Of(cause)
-	return fault.New(f.Exit, f.Code, "%s, so fleet cannot ask %s to connect to the depot", f.Msg, t.machine.Label()).WithHint("%s", f.Hint)
+	return fault.New(f.Exit, f.Code, "%s, so fleet cannot ask %s to connect to the depot", f.Msg, machine.Label()).WithHint("%s", f.Hint)
 }
 
 // reasonToGiveUp returns an error if the plane's answer about the order says that waiting is in vain.

@@ -1,0 +1,91 @@
+package relay
+
+import (
+	"context"
+
+	"fleet.example/fleet/core/invocation/cmdflags"
+	"fleet.example/fleet/core/invocation/factory"
+	"fleet.example/fleet/core/remote/fanout"
+	"fleet.example/fleet/core/workstation/lookup"
+)
+
+// route is the way to a machine.
+type route string
+
+const (
+	overLink  route = "link" // fails for a machine that has no link
+	overRelay route = "relay"
+)
+
+// situation holds everything that decides the route to one machine.
+type situation struct {
+	viaDepot   bool // --via-depot
+	orDepot    bool // --or-depot
+	notOrDepot bool // --or-depot=false
+
+	hasLink  bool
+	hasDepot bool
+
+	many bool // the machine is part of a selection
+	few  bool // the selection is small, and its command sets fanout.Spec.RelaysFew
+
+	scripted    bool // a job, a token, a limited key, --strict or --no-input
+	hasTerminal bool // the process has a controlling terminal
+	interactive bool // see command.Call.Interactive
+}
+
+// chooseRoute uses a machine's link if it has one, and otherwise a relay. Scripts get a relay only if they ask for it.
+func chooseRoute(s situation) route {
+	switch {
+	case s.viaDepot:
+		return overRelay
+	case s.hasLink, s.notOrDepot:
+		return overLink
+	case s.orDepot:
+		return overRelay
+	case !s.hasDepot:
+		return overLink
+	case s.isAttended():
+		return overRelay
+	case s.scripted:
+		return overLink
+	case s.many && s.interactive: // fleet can ask before it opens many relays
+		return overRelay
+	case !s.many && s.hasTerminal:
+		return overRelay
+	}
+	return overLink
+}
+
+// isAttended reports whether someone is typing a command that needs only a few relays. Such a command relays even with a
+// token or --strict, and after SSH rejects a team member's login.
+func (s situation) isAttended() bool { return s.interactive && (!s.many || s.few) }
+
+// situationOf describes the command and one of its machines.
+func (m *opener) situationOf(c *factory.Call, machine lookup.Machine, many bool) situation {
+	flags := cmdflags.RelayOptionsOf(c.Call)
+	s := situation{
+		viaDepot:    flags.ViaDepot,
+		orDepot:     flags.OrDepot,
+		notOrDepot:  flags.OrDepotSet && !flags.OrDepot,
+		hasLink:     machine.Link != nil,
+		many:        many,
+		few:         m.few,
+		interactive: m.interactive || c.Interactive(),
+	}
+	if s.hasLink { // the remaining facts cost file reads, and cannot change the route
+		return s
+	}
+	s.hasTerminal = c.HasTerminal()
+	if s.interactive || s.hasTerminal {
+		chosen, err := c.Factory.RelayDepot()
+		s.hasDepot = err != nil || chosen != nil // the relay reports the error
+		s.scripted = c.Strict || c.NoInput() || !c.Factory.ActsAsUser()
+	}
+	return s
+}
+
+// wantsRelay reports whether the command reaches a machine over a relay.
+func (m *opener) wantsRelay(ctx context.Context, c *factory.Call, machine lookup.Machine) bool {
+	return chooseRoute(m.situationOf(c, machine, fanout.Selected(ctx) != nil)) == overRelay
+}

@@ -1,0 +1,93 @@
+package relay
+
+import "testing"
+
+func TestChooseRoute(t *testing.T) {
+	// The callers have a depot, and their machine has no link.
+	typed := situation{hasDepot: true, hasTerminal: true, interactive: true}
+	piped := situation{hasDepot: true, hasTerminal: true}
+	cron := situation{hasDepot: true}
+
+	many := func(s *situation) { s.many = true }
+	few := func(s *situation) { s.few = true }
+	scripted := func(s *situation) { s.scripted = true }
+	linked := func(s *situation) { s.hasLink = true }
+	noDepot := func(s *situation) { s.hasDepot = false }
+	orDepot := func(s *situation) { s.orDepot = true }
+	notOrDepot := func(s *situation) { s.notOrDepot = true }
+	viaDepot := func(s *situation) { s.viaDepot = true }
+	with := func(s situation, changes ...func(*situation)) situation {
+		for _, change := range changes {
+			change(&s)
+		}
+		return s
+	}
+
+	for _, tc := range []struct {
+		name string
+		in   situation
+		want route
+	}{
+		{"one machine at a terminal", typed, overRelay},
+		{"one machine in a pipeline", piped, overRelay},
+		{"one machine without a terminal", cron, overLink},
+		{"selection at a terminal", with(typed, many), overRelay},
+		{"selection in a pipeline", with(piped, many), overLink},
+		{"selection without a terminal", with(cron, many), overLink},
+
+		{"linked machine at a terminal", with(typed, linked), overLink},
+		{"linked machine in a selection", with(typed, linked, many), overLink},
+		{"no depot", with(typed, noDepot), overLink},
+
+		{"token or --strict, one machine at a terminal", with(typed, scripted), overRelay},
+		{"token, --strict or --no-input in a pipeline", with(piped, scripted), overLink},
+		{"token or --strict, selection at a terminal", with(typed, scripted, many), overLink},
+		{"token or --strict, sessions of a few machines", with(typed, scripted, many, few), overRelay},
+		{"sessions of a few machines in a pipeline", with(piped, many, few), overLink},
+
+		{"--or-depot in a job", with(cron, scripted, orDepot), overRelay},
+		{"--or-depot in a job's selection", with(cron, scripted, many, orDepot), overRelay},
+		{"--or-depot keeps the link", with(cron, linked, orDepot), overLink},
+		{"--or-depot reports a missing depot", with(cron, noDepot, orDepot), overRelay},
+		{"--or-depot=false at a terminal", with(typed, notOrDepot), overLink},
+
+		{"--via-depot ignores the link", with(cron, linked, viaDepot), overRelay},
+		{"--via-depot wins over --or-depot", with(cron, linked, viaDepot, orDepot), overRelay},
+	} {
+		if got := chooseRoute(tc.in); got != tc.want {
+			t.Errorf("%s: route is %s, want %s", tc.name, got, tc.want)
+		}
+	}
+}
+
+func TestRejectedLoginFallsBackOnlyWhenAttended(t *testing.T) {
+	for _, tc := range []struct {
+		name string
+		in   situation
+		want bool
+	}{
+		{"one machine at a terminal", situation{interactive: true}, true},
+		{"sessions of a few machines", situation{interactive: true, many: true, few: true}, true},
+		{"other selections", situation{interactive: true, many: true}, false},
+		{"pipeline", situation{hasTerminal: true}, false},
+		{"--or-depot", situation{orDepot: true}, false},
+	} {
+		if got := tc.in.isAttended(); got != tc.want {
+			t.Errorf("%s: falls back to a relay: %v, want %v", tc.name, got, tc.want)
+		}
+	}
+}
+
+func TestRelayFlagFor(t *testing.T) {
+	for code, want := range map[string]string{
+		"no_destination": "--or-depot",
+		"unreachable":    "--via-depot",
+		"auth_failed":    "--via-depot",
+		"host_key_type":  "", // a relay must not hide a wrong host key
+		"agent_down":     "",
+	} {
+		if got := relayFlagFor(code); got != want {
+			t.Errorf("hint for %s suggests %q, want %q", code, got, want)
+		}
+	}
+}

@@ -1,0 +1,179 @@
+package relay
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/invocation/cmdflags"
+	"fleet.example/fleet/core/invocation/factory"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/remote/fanout"
+	"fleet.example/fleet/core/remote/reach"
+	"fleet.example/fleet/core/workstation/lookup"
+)
+
+const (
+	// maxFew is how many relays a command opens without asking.
+	maxFew = 10
+	// presenceWithin limits how long the linked machines of a selection wait for the plane's report about the others.
+	presenceWithin = 5 * time.Second
+)
+
+// findMany implements reach.Reach.FindMany. It offers to log in if the links are not enough.
+func (m *opener) findMany(ctx context.Context, c *factory.Call, selection *fanout.Selection) ([]lookup.Machine, error) {
+	machines, err := selection.Machines(ctx, c, m.findWithLogin)
+	needsPlane := err != nil || slices.ContainsFunc(machines, func(m lookup.Machine) bool { return m.Link == nil })
+	if selection.LoginExpired && needsPlane && canOfferLogin(c) && confirmLogin(ctx, c.Call) {
+		if err = c.Factory.RenewLogin(); err == nil {
+			machines, err = selection.Machines(ctx, c, m.findWithLogin)
+		}
+	}
+	if err != nil || cmdflags.RelayOptionsOf(c.Call).ViaDepot {
+		return machines, err
+	}
+	m.interactive = c.Interactive()
+	m.few = selection.Spec.RelaysFew && len(machines) <= maxFew
+	var unlinked []*lookup.Machine
+	for i, machine := range machines {
+		if machine.Link == nil && machine.LeftOut == nil {
+			unlinked = append(unlinked, &machines[i])
+		}
+	}
+	if len(unlinked) == 0 || chooseRoute(m.situationOf(c, *unlinked[0], selection.Many())) != overRelay {
+		return machines, nil
+	}
+	if !selection.Many() {
+		unlinked[0].Relayed = true
+		return machines, nil
+	}
+	return machines, planRelays(ctx, c, unlinked, selection.DryRun)
+}
+
+// planRelays sets either Relayed or LeftOut for each machine. It asks the user before the command opens many relays.
+func planRelays(ctx context.Context, c *factory.Call, machines []*lookup.Machine, dryRun bool) error {
+	p, err := c.Factory.Plane()
+	if err != nil {
+		return err
+	}
+	if p.Login().HasLimitedKey() && !cmdflags.RelayOptionsOf(c.Call).OrDepot {
+		leaveUnreached(c, machines)
+		return nil
+	}
+	if _, err := relayDepot(c); err != nil {
+		for _, machine := range machines {
+			machine.LeftOut = err
+		}
+		return nil
+	}
+	presence, planeErr := readPresence(ctx, c, machines)
+	var awaited []*lookup.Machine
+	for _, machine := range machines {
+		isStored := p.Relays().Get(machine.ID) != nil
+		machine.LeftOut = whyNoRelay(*machine, presence[machine.ID], isStored, planeErr)
+		machine.Relayed = machine.LeftOut == nil
+		if machine.Relayed && !isStored {
+			awaited = append(awaited, machine)
+		}
+	}
+	if len(awaited) == 0 || dryRun {
+		return nil
+	}
+	return confirmRelays(ctx, c, awaited)
+}
+
+// whyNoRelay returns an error if waiting for a machine is pointless. presence is "" if the plane did not report it.
+func whyNoRelay(machine lookup.Machine, presence string, isStored bool, planeErr error) error {
+	switch {
+	case presence != "" && presence != wire.Present:
+		return errAway(machine, presence)
+	case isStored: // it works without the plane
+		return nil
+	case needsLogin(planeErr), reach.Unreachable(planeErr):
+		return errWithoutPlane(machine, planeErr)
+	}
+	return nil // a token may be unable to read machines; the order then shows whether the machine is absent
+}
+
+// readPresence returns the presence of the machines by ID. After an error, some are missing.
+func readPresence(ctx context.Context, c *factory.Call, machines []*lookup.Machine) (map[string]string, error) {
+	_, client, err := c.Factory.Connect()
+	if err != nil {
+		return nil, err
+	}
+	within, cancel := context.WithTimeout(ctx, presenceWithin)
+	defer cancel()
+	presence := map[string]string{}
+	if len(machines) > maxFew {
+		_, err = client.EachMachine(within, wire.MachineFilter{}, func(row wire.Machine, _ int) error {
+			presence[row.ID] = row.Presence
+			return nil
+		})
+	} else {
+		for _, machine := range machines {
+			var row wire.Machine
+			if row, err = client.Machine(within, machine.ID); err != nil {
+				break
+			}
+			presence[machine.ID] = row.Presence
+		}
+	}
+	if within.Err() != nil { // a slow plane may still accept orders
+		return presence, nil
+	}
+	return presence, err
+}
+
+// consent is what a command needs before it opens new relays for a selection.
+type consent string
+
+const (
+	proceed consent = "proceed"
+	askUser consent = "ask"
+	refuse  consent = "refuse"
+)
+
+func consentFor(newRelays int, orDepot, canAsk bool) consent {
+	switch {
+	case orDepot, newRelays <= maxFew:
+		return proceed
+	case canAsk:
+		return askUser
+	}
+	return refuse
+}
+
+// confirmRelays announces the new relays, or asks first if there are many. It returns an error if the user declines.
+func confirmRelays(ctx context.Context, c *factory.Call, awaited []*lookup.Machine) error {
+	var labels []string
+	for _, machine := range awaited {
+		labels = append(labels, machine.Label())
+	}
+	switch consentFor(len(awaited), cmdflags.RelayOptionsOf(c.Call).OrDepot, c.Interactive() && !c.WantsJSON()) {
+	case refuse:
+		leaveUnreached(c, awaited)
+	case askUser:
+		c.Notef("fleet: no link to %s; --reachable skips machines without a link", fanout.Counted(labels))
+		c.Notef("for many machines, an order is cheaper: %s", fanout.RunInstead(c.Call, labels))
+		err := c.Agree(ctx, false, fmt.Sprintf("Open %d relayed connections through the depot? [y/N] ", len(awaited)))
+		if fault.CodeOf(err) == "not_confirmed" {
+			return fault.Of(err).WithHint("add --reachable to skip these machines, or --or-depot to connect without this question")
+		}
+		return err
+	case proceed:
+		if c.Interactive() {
+			c.Notef("fleet: asking %s to connect through the depot; --reachable skips machines without a link", fanout.Counted(labels))
+		}
+	}
+	return nil
+}
+
+// leaveUnreached makes machines fail for their missing link, as they do in a script.
+func leaveUnreached(c *factory.Call, machines []*lookup.Machine) {
+	for _, machine := range machines {
+		machine.Relayed = false
+		machine.LeftOut = suggestRelay(c, fanout.NoDestination(c, *machine))
+	}
+}

@@ -1,0 +1,68 @@
+package relay
+
+import (
+	"testing"
+
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/lookup"
+)
+
+var (
+	kiosk = lookup.Machine{ID: "m_1", Name: "kiosk"}
+
+	errPlaneDown = fault.New(fault.Unreachable, "plane_unreachable", "the plane is not responding")
+	errLoggedOut = fault.New(fault.NeedPerson, wire.CodeLoginRequired, "your login has expired")
+	errForbidden = fault.New(fault.Refused, wire.CodeForbidden, "the token cannot read machines")
+)
+
+// codeOf returns "" for nil.
+func codeOf(err error) string {
+	if err == nil {
+		return ""
+	}
+	return fault.Of(err).Code
+}
+
+func TestWhyNoRelay(t *testing.T) {
+	for _, tc := range []struct {
+		name, presence string
+		isStored       bool
+		planeErr       error
+		want           string
+	}{
+		{name: "present", presence: wire.Present},
+		{name: "absent", presence: wire.Absent, want: wire.Absent},
+		{name: "absent with an old relay", presence: wire.Absent, isStored: true, want: wire.Absent},
+		{name: "never checked in", presence: wire.Never, want: wire.Absent},
+		{name: "slow plane"},
+		{name: "plane is down", planeErr: errPlaneDown, want: "plane_unreachable"},
+		{name: "plane is down, but the relay is open", planeErr: errPlaneDown, isStored: true},
+		{name: "login expired", planeErr: errLoggedOut, want: wire.CodeLoginRequired},
+		{name: "token cannot read machines", planeErr: errForbidden},
+	} {
+		if err := whyNoRelay(kiosk, tc.presence, tc.isStored, tc.planeErr); codeOf(err) != tc.want {
+			t.Errorf("%s: got error %v, want code %q", tc.name, err, tc.want)
+		}
+	}
+}
+
+func TestConsentFor(t *testing.T) {
+	for _, tc := range []struct {
+		name            string
+		newRelays       int
+		orDepot, canAsk bool
+		want            consent
+	}{
+		{"a few", maxFew, false, true, proceed},
+		{"a few with --json", maxFew, false, false, proceed},
+		{"many", maxFew + 1, false, true, askUser},
+		{"many with --json", maxFew + 1, false, false, refuse},
+		{"many with --or-depot", 500, true, true, proceed},
+		{"many in a job with --or-depot", 500, true, false, proceed},
+	} {
+		if got := consentFor(tc.newRelays, tc.orDepot, tc.canAsk); got != tc.want {
+			t.Errorf("%s: got %q, want %q", tc.name, got, tc.want)
+		}
+	}
+}
