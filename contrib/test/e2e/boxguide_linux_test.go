@@ -39,7 +39,7 @@ fleet admit away0 --out . >/dev/null 2>&1
 list; grep 'asking desk' listed; grep 'desk .* night' listed; grep 'box .* job' listed; grep 'has never checked in' listed
 test "$(ls .local/state/fleet/planes/*/meetings | grep -c m_)" = 1
 for n in 1 2 3 4 5 6 7 8; do fleet admit away$n --out . >/dev/null 2>&1; done
-list; grep 'desk .* night' listed; grep 'away8' listed`
+list; grep 'desk .* night' listed; grep '2 ok, 9 failed' listed`
 
 func TestBoxGuideWorks(t *testing.T) {
 	t.Parallel()
