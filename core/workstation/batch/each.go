@@ -90,8 +90,8 @@ func (b *boundedBuffer) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// Archive packs one per-machine file or directory, renaming it to "as". "machine" is its name in d: a machine's name or
-// a label such as site=moor.
+// Archive packs one per-machine file or directory from d. The argument "machine" is the file's name in d, which is either a
+// machine's name or a label such as site=moor. The argument "as" is the name that the file gets inside the archive.
 func (d EachDir) Archive(machine string, as wire.Exact) ([]byte, error) {
 	path := filepath.Join(string(d), machine)
 	if !d.has(machine) {

@@ -189,12 +189,14 @@ func (c *Client) TryToFree(ctx context.Context, only string) {
 	}
 }
 
-// FreeCancelled deletes a batch's files after fleet order cancel, provided that all its orders have ended, even if some
-// failed.
+// FreeCancelled deletes a batch's files from the depot after fleet order cancel, and returns the number of deleted uploads. All
+// the batch's orders must have ended, but they need not have succeeded.
 //
-// In a team, it deletes them only if the batch had already ended before this command. So cancelling a running batch
-// leaves the files for a colleague's retry, and cancelling it again deletes them. The result is the number of deleted
-// uploads, and is 0 if "found" is not a whole batch.
+// In a team with a chain, a colleague may still want to retry the batch. So cancelling a running batch keeps the files, and
+// cancelling it again after it has ended deletes them.
+//
+// If "found" is not a whole batch, FreeCancelled only calls TryToFree, which keeps files that a retry may need. It then returns
+// 0, even if files were deleted.
 func (c *Client) FreeCancelled(ctx context.Context, found *Found) (freed int, err error) {
 	if found.Batch != nil && found.Batch.EndedAt == nil && c.Plane.Team().Mode().HasChain() {
 		return 0, nil

@@ -25,7 +25,8 @@ type Access struct {
 	Key    string    `json:"key,omitempty"` // a fingerprint
 	May    string    `json:"may"`
 	Until  wire.Time `json:"until,omitzero"`
-	// Everywhere is true if the access applies to all of the team's machines. Otherwise Machines names them.
+	// Everywhere is true for a key in the member list that is not restricted with --on. For a restricted key or a "signer",
+	// Machines names the machines that it has access to. A "person" or "token" has neither, because its access is to the plane.
 	Everywhere bool     `json:"everywhere"`
 	Machines   []string `json:"machines,omitempty"`
 	// Selector is the label selector that was given with --on. It was resolved when the key was added, so Lacking names

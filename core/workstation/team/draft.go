@@ -236,8 +236,9 @@ func sharedLink(l localstate.Link, route *sshconfig.Chain, home string) (*teamdi
 	return link, link.Check()
 }
 
-// jumpOf formats a jump host for ssh -J. It omits the account name if that is the user's local account or equals
-// "personal", so that each colleague logs in under their own name.
+// jumpOf formats a jump host for ssh -J. It omits the account name if that is the user's own, so that each colleague logs in
+// under their own name. The user's own names are their local account and the argument "personal": the account that they log in to
+// before sudo, or "" if the link does not use sudo.
 func jumpOf(hop *sshconfig.Config, personal string) string {
 	address := net.JoinHostPort(hop.HostName, strconv.Itoa(hop.Port))
 	if me, err := user.Current(); hop.User == personal || (err == nil && me.Username == hop.User) {

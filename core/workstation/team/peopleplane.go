@@ -41,9 +41,11 @@ func takesAccess(ctx context.Context, client *planeclient.Client) (bool, error) 
 	return slices.Contains(version.Features, wire.FeatureAccess), err
 }
 
-// GiveAccess lets a member's keys log in to the plane. Normally it registers the keys directly and returns an empty
-// secret. If the plane is too old for that, or the team is not upgraded, it returns a plane invitation that the member
-// must redeem.
+// GiveAccess lets a member's keys log in to the plane. Normally it registers the keys directly and returns an empty secret. If
+// the plane is too old for that, or the team is not upgraded, a full member gets a plane invitation to redeem instead.
+//
+// A member with only limited keys never gets a plane invitation, because it cannot carry the keys' limits. Such keys are
+// registered directly in any team, and GiveAccess fails if the plane is too old.
 func GiveAccess(ctx context.Context, s Session, client *planeclient.Client, name string) (planeInvitation secret.Text, err error) {
 	persons, err := client.Persons(ctx)
 	if err != nil {

@@ -20,8 +20,9 @@ type Distrust struct {
 	// Adopted and Dropped describe, for the user, the changes that the stolen keys signed or adopted. The plan keeps
 	// those in Adopted, and discards those in Dropped.
 	Adopted, Dropped []string
-	// ChoseDepot is true if a stolen key signed the team's depot setting. The caller must decide whether to keep that
-	// depot.
+	// ChoseDepot is true if a stolen key signed or adopted the team's depot setting, so the depot may be the attacker's. The
+	// caller must decide whether to keep it. Only PlanDistrust sets this: PlanDistrustSince knows the time of the theft, and
+	// discards what the stolen keys signed after it.
 	ChoseDepot bool
 
 	keys    []string

@@ -11,8 +11,8 @@ import (
 
 // The memory budgets, in bytes, for each kind of file during one Read (invariant 6). See type room.
 const (
-	// membersRoom is shared by the files that current full keys signed. It is large enough that a team at
-	// teamlist.MaxTeamBytes can still write the lists that remove all its keys.
+	// membersRoom is the budget for all files signed by current full keys. It is far above teamlist.MaxTeamBytes because a team
+	// at that limit must still be able to remove every key, and each removal adds another member list.
 	membersRoom = 160 << 20
 	// reservedRoom is split into one private share for each full key in the member list. The same amount again is split
 	// among the removed and limited keys.

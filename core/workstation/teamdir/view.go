@@ -35,7 +35,8 @@ type View struct {
 	List       List   `json:"list"`
 	ListDigest string `json:"list_digest"`
 	ListSigner string `json:"list_signer"` // the fingerprint of the key that signed List
-	// Anchor is the pin, or the fingerprint of the administrator's key, with which this workstation confirmed the team.
+	// Anchor is what the user gave this workstation to confirm that the team is the right one. It is either the team's pin, which
+	// is the digest of a member list, or the fingerprint of an administrator's key.
 	Anchor string `json:"anchor"`
 	// Behind is true if the directory no longer contains List, for example after checking out an old commit. This
 	// workstation then signs no changes.

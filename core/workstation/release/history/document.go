@@ -157,8 +157,9 @@ type VersionDoc struct {
 type MemberFields struct {
 	// TakesBack is the number of the good version that this rollback moves machines away from, or 0.
 	TakesBack int64 `json:"takes_back,omitempty"`
-	// Aborts is the number of the revision whose unfinished or failed rollout this rollback stops, or 0. Such a
-	// rollback selects only the machines that may have started installing that revision.
+	// Aborts is the number of the revision whose unfinished or failed rollout this rollback stops, or 0. Such a rollback normally
+	// selects only the machines that need an order: mainly those that may have started installing that revision, or that lack the
+	// version to return to. See planner.ToRollBack and Rollback.LimitedTo.
 	Aborts int64 `json:"aborts,omitempty"`
 	// Rollback is set by fleet release back. Older programs set only the two fields above, and not always.
 	Rollback bool `json:"rollback,omitempty"`

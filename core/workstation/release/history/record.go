@@ -41,7 +41,8 @@ func (r *Release) NeedsVerdict(v *Revision, own string) bool {
 	case r.TrustOf(own) == Full: // unlike a job's verdict, a member's verdict stays valid after the canaries are deleted
 		return true
 	}
-	// A job's verdict counts only for its own version, and only with results.
+	// Readers believe a job's verdict only if the job published the version, and the verdict includes results that machines
+	// signed. So the job stores one only if it has such results, and has not stored them already.
 	return own == v.Signer && len(v.Signed) > 0 && !v.isRecordedByJob()
 }
 

@@ -31,8 +31,11 @@ func (r *Release) Versions() (list []*Revision) {
 	return list
 }
 
-// endsEarlier reports whether a revision retires all earlier versions, even for machines that it does not select. A
-// removal does that. So does a good version with --only, and normally one that was published without rings.
+// endsEarlier reports whether a revision retires all earlier versions, even for machines that it does not select. The revision
+// must be good, or undecided after its canaries succeeded. It must also be one of these:
+//   - the removal of the release
+//   - a version published with --only
+//   - a version without rings, unless its author is limited by --on or an earlier revision uses rings
 func (r *Release) endsEarlier(v *Revision) bool {
 	wasGood := IsGood(v) || (v.State == Undecided && v.Proved)
 	switch {

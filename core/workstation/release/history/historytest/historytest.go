@@ -130,8 +130,16 @@ func NumberOf(v *history.Revision) int64 {
 	return v.Number
 }
 
-// WithRings returns the release "till" of an upgraded team, with the new machines "stable", "pilot" and "office". Each
-// revision is "NAME STATE SELECTOR [only|old|promotion|entries|each]", the earliest first and with the number 1.
+// WithRings builds a test release named "till" for an upgraded team. It has three machines with nothing installed: "stable",
+// "pilot" and "office".
+//
+// Each argument describes one revision, oldest first, and the revisions are numbered from 1. The form is "NAME STATE SELECTOR
+// [KIND]", as in "v1 good role=kiosk". KIND is one of:
+//   - only: published with --only
+//   - old: published without rings
+//   - promotion: promotes the latest revision with the same NAME
+//   - entries: only replaces per-machine files
+//   - each: a version that has per-machine files
 func WithRings(revisions ...string) *history.Release {
 	r := &history.Release{Name: "till", Rights: Rights, HasRings: true, PlaneHasRings: true}
 	for i, text := range revisions {
