@@ -67,6 +67,7 @@ func wantExit(t *testing.T, code int, text string, args ...string) (stdout strin
 func TestRunningPlaneMovesToPostgresAndBack(t *testing.T) { // R19, R23
 	db, p := pgtest.NewDatabase(t), newPlane(t)
 	owner, stays, deleted := p.owner(), p.newBox(), p.newBox()
+	stays.receipt = wire.NoReceipt
 	for _, b := range []*box{stays, deleted} {
 		b.admit(owner, "")
 		b.mustCheck(running)
@@ -130,6 +131,9 @@ func TestRunningPlaneMovesToPostgresAndBack(t *testing.T) { // R19, R23
 	stays.mustCheck(running)
 	if status, _, _ := deleted.check(running); status == http.StatusOK {
 		t.Error("the deleted machine is back")
+	}
+	if stays.receipt == wire.NoReceipt || p.status().RolledBack {
+		t.Errorf("the machine must get receipts, and the migrations must not count as a rollback; its receipt is %q", stays.receipt)
 	}
 	wantExit(t, 0, "consistent", "check", "--data", p.dir)
 	if exit := p.term(); exit != 0 {

@@ -237,6 +237,7 @@ func (p *plane) owner() *planeclient.Client {
 
 // box simulates a machine that sends requests to the plane.
 type box struct {
+	receipt      string // set it to wire.NoReceipt to make the machine a witness
 	p            *plane
 	id           string
 	secret       secret.Text
@@ -280,10 +281,14 @@ func (b *box) post(path string, s secret.Text, body string) (int, []byte, error)
 	req.Header.Set("Authorization", "Bearer "+b.id+"."+s.Reveal())
 	b.seq++
 	req.Header.Set(wire.HeaderCheck, wire.CheckHeader{Instance: b.instance, Seq: b.seq, Mark: b.mark, Clock: time.Now()}.String())
+	if b.receipt != "" {
+		req.Header.Set(wire.HeaderReceipt, b.receipt)
+	}
 	resp, err := b.http.Do(req)
 	if err != nil {
 		return 0, nil, err
 	}
+	b.receipt = cmp.Or(resp.Header.Get(wire.HeaderReceipt), b.receipt)
 	defer resp.Body.Close()
 	out, err := io.ReadAll(resp.Body)
 	return resp.StatusCode, out, err

@@ -113,6 +113,44 @@ func TestRollbackIsNoticedAndReplayed(t *testing.T) {
 	}
 }
 
+func TestMachineWitnessesRollback(t *testing.T) {
+	t.Parallel()
+	p := newPlane(t)
+	b := p.newBox()
+	owner := p.owner()
+	b.admit(owner, "witness")
+	b.receipt = wire.NoReceipt
+	b.mustCheck(running)
+	p.term()
+	storeFile := filepath.Join(p.dir, "plane.db")
+	snapshot, err := os.ReadFile(storeFile)
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	p.start()
+	p.newBox().admit(owner, "lost")
+	p.term()
+	p.start() // a new process issues a receipt for its current head
+	b.mustCheck(running)
+	if p.status().RolledBack {
+		t.Fatal("a restart counts as a rollback")
+	}
+
+	p.term()
+	if err := os.WriteFile(storeFile, snapshot, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	p.start()
+	if p.status().RolledBack {
+		t.Fatal("the plane reports a rollback before any witness has spoken")
+	}
+	b.check(running)
+	if !p.status().RolledBack {
+		t.Error("the plane ignores a machine's receipt for an entry that it lost")
+	}
+}
+
 func TestSinkOfEarlierPlaneIsNoRollback(t *testing.T) {
 	t.Parallel()
 	earlier := newPlane(t)
