@@ -60,7 +60,7 @@ func addFlags(commands []*command.Command) {
 		addFlags(cmd.Sub)
 		addFlags(cmd.Verbs)
 		if cmd.Run != nil {
-			cmd.Flags = cmd.Flags.With(new(cmdflags.RelayOptions).Flags()...)
+			cmd.Flags = cmd.Flags.With(new(cmdflags.RelayOptions).Flags().For("relayed connections")...)
 		}
 	}
 }
