@@ -154,7 +154,7 @@ func (opts *admitOptions) checkFiles(names []string) error {
 		_, err := os.Lstat(opts.file(name))
 		if err == nil && opts.writesScripts() {
 			return fault.New(fault.Refused, "exists", "%s already exists", opts.file(name)).
-				WithHint("if it is unused and has not expired, run it on the machine: %s\nto start over, remove the file and add --replace",
+				WithHint("if it is unused and has not expired, run it on the machine: %s\notherwise remove the file, and run this command again",
 					command.Quote("sh", opts.file(name)))
 		}
 		if err == nil {
