@@ -24,12 +24,12 @@ type shownBatch struct {
 // Title returns what the pages call the batch.
 func (b shownBatch) Title() string { return titleOf(b.About.Title(), b.ID) }
 
-// titleOf returns what the pages call a batch or an order. The ID of a run tells it from others, if a person has chosen it.
+// titleOf returns what the pages call a batch or an order. Only its ID tells one run from another.
 func titleOf(kind, id string) string {
 	switch {
 	case kind == "":
 		return id
-	case kind == wire.KindRun && !strings.HasPrefix(id, "o_"):
+	case kind == wire.KindRun:
 		return kind + " " + id
 	}
 	return kind

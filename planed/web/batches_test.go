@@ -53,6 +53,28 @@ func TestPagesShowProgressOfBatch(t *testing.T) {
 	b.do("GET", "/batches/dana/%3Cb%3E", nil).shows(t, http.StatusBadRequest, "valid batch")
 }
 
+const unnamedRun = "o_trqr5xt6krijiw3o"
+
+// runUnnamed submits a run with a generated ID. It also puts long names into the audit log.
+func (s *site) runUnnamed() {
+	s.t.Helper()
+	s.addMember("nightly-deployment-of-the-north-region")
+	now := s.clock.Now()
+	id := s.admit("kiosk-at-the-north-entrance-of-the-main-station", "prod")
+	batch := &wire.BatchSubmission{ID: unnamedRun, Size: 1, About: &wire.BatchAbout{Kind: wire.KindRun},
+		Orders: []wire.OrderSubmission{{Machine: id, ID: unnamedRun, ExpiresAt: wire.Time{Time: now.Add(time.Hour)}, Sealed: []byte("text")}}}
+	_, err := s.store.SubmitBatch(s.t.Context(), batch, s.by["dana"], now)
+	must(s.t, err)
+}
+
+func TestRunIsTitledWithItsID(t *testing.T) {
+	s := newSite(t)
+	s.runUnnamed()
+	b := s.signedIn("dana")
+	b.do("GET", "/batches", nil).shows(t, http.StatusOK, "run "+unnamedRun)
+	b.do("GET", "/orders", nil).shows(t, http.StatusOK, "run "+unnamedRun)
+}
+
 func TestMemberDoesNotSeeBatchOfOthers(t *testing.T) { // R39
 	s := newSite(t)
 	s.smallFleet()

@@ -76,7 +76,7 @@ func (b tab) reach(name, text string, steps ...chromedp.Action[chromedp.Void]) {
 	for _, screen := range []struct {
 		width          int64
 		scheme, accent string
-	}{{400, "dark", "#7db4ff"}, {960, "light", "#0b63ce"}} {
+	}{{400, "dark", "#7db4ff"}, {940, "light", "#0b63ce"}} {
 		must(b.t, chromedp.Do(b.ctx, chromedp.EmulateViewport(screen.width, 560)))
 		_, err := chromedp.Call(b.ctx, emulation.SetEmulatedMedia, emulation.SetEmulatedMediaParams{Features: []*emulation.MediaFeature{{Name: "prefers-color-scheme", Value: screen.scheme}}})
 		must(b.t, err)
@@ -138,5 +138,8 @@ func TestPersonUsesPagesInChromium(t *testing.T) { // R7
 	if n, _ := s.machines(); n != 8 {
 		t.Errorf("%d machines, want the first seven and the approved one", n)
 	}
+	s.runUnnamed()
+	b.reach("long-audit", "nightly-deployment", click(`nav a[href="/audit"]`))
+	b.reach("long-batches", unnamedRun, click(`nav a[href="/batches"]`))
 	b.reach("signed-out", "You are signed out", click("header button"))
 }

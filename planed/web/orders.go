@@ -6,6 +6,7 @@ import (
 	"errors"
 	"net/http"
 	"strconv"
+	"strings"
 	"time"
 
 	"fleet.example/fleet/core/protocol/wire"
@@ -20,7 +21,10 @@ type shownOrder struct {
 }
 
 // Title returns what the pages call the order.
-func (o shownOrder) Title() string { return titleOf(o.OrderRecord.Title(), o.ID) }
+func (o shownOrder) Title() string { return titleOf(o.OrderRecord.Title(), cmp.Or(o.Batch, o.ID)) }
+
+// TitleHasID reports whether the title already names the order's batch.
+func (o shownOrder) TitleHasID() bool { return strings.HasSuffix(o.Title(), o.Batch) }
 
 // orderList is the data for the Orders page.
 type orderList struct {

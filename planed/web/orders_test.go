@@ -42,7 +42,7 @@ func TestPageListsOnlyOrdersThatPersonMaySee(t *testing.T) { // R39
 		{eve, "/orders", []string{"laptop-of-eve", "server-of-eve"}},
 	} {
 		a := c.b.do("GET", c.path, nil)
-		if n := strings.Count(a.body, "<tr><td>"); a.StatusCode != http.StatusOK || n != len(c.want) {
+		if n := strings.Count(a.body, `<tr><td class="title">`); a.StatusCode != http.StatusOK || n != len(c.want) {
 			t.Errorf("%s has %d orders, want %d: %s", c.path, n, len(c.want), a.body)
 		}
 		for _, id := range c.want {
