@@ -107,6 +107,7 @@ func (opts *addOptions) run(ctx context.Context, e *installenv.Env, c *factory.C
 	if err != nil {
 		return err
 	}
+	isNew := p.Team().List.Member(opts.Name) == nil
 	change := team.CompareRights(opts.Name, &p.Team().List.Roster, &planned.Roster)
 	if err := opts.printRights(c, p, change); err != nil {
 		return err
@@ -127,6 +128,9 @@ func (opts *addOptions) run(ctx context.Context, e *installenv.Env, c *factory.C
 		c.Notef("fleet: warning: if %s can log in, the plane keeps their previous permissions until an owner reruns this command", opts.Name)
 	}
 	if opts.invite == "" {
+		if isNew && !c.WantsJSON() {
+			next += opts.loginAdvice(ctx, c, p)
+		}
 		return printTeam(c, p, next)
 	}
 	file := &invitationFile{path: opts.invite, member: opts.Name, keys: keys, signKey: opts.sync.OrOrder.SignKey}
@@ -140,6 +144,26 @@ func (opts *addOptions) run(ctx context.Context, e *installenv.Env, c *factory.C
 	}
 	file.explain(c.Call)
 	return syncErr
+}
+
+// loginAdvice returns a line that says how to let a new member log in, or "" if the member already has a login.
+func (opts *addOptions) loginAdvice(ctx context.Context, c *factory.Call, p *localstate.Plane) string {
+	invite := team.InviteCommand(opts.Name)
+	if !p.Team().Mode().IsUpgraded() {
+		invite = command.Quote("fleet", "person", "add", opts.Name, "--role", wire.RoleOperator, "--out", team.NewInviteFile(opts.Name))
+	}
+	var known wire.Persons
+	_, client, err := c.Factory.Connect()
+	if err == nil {
+		known, err = client.Persons(ctx)
+	}
+	switch {
+	case err != nil: // only the advice depends on it
+		return "\nIf " + opts.Name + " has no login yet, an owner of the plane can write an invitation: " + invite
+	case team.HasLogin(p.Team(), known.Persons, opts.Name):
+		return ""
+	}
+	return "\n" + opts.Name + " still needs a login. To write an invitation: " + invite
 }
 
 // checkInvite validates --invite before anything is changed.

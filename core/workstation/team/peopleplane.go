@@ -9,6 +9,7 @@ import (
 	"fleet.example/fleet/core/fault/tooold"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
+	"fleet.example/fleet/core/workstation/teamdir"
 )
 
 func (g Grant) apply(ctx context.Context, out Printer, client *planeclient.Client) error {
@@ -68,6 +69,11 @@ func GiveAccess(ctx context.Context, s Session, client *planeclient.Client, name
 	}
 	invited, err := client.Invite(ctx, wire.PersonRequest{Name: g.Person, Role: g.Request.Role})
 	return secret.Of(invited.Invitation), err
+}
+
+// HasLogin reports whether a user of the plane, locked or not, owns one of a member's keys.
+func HasLogin(v *teamdir.View, persons []wire.Person, member string) bool {
+	return slices.ContainsFunc(persons, func(p wire.Person) bool { return slices.Contains(membersAt(v, p), member) })
 }
 
 // UpdateAccess updates a member's role and keys at the plane to match the member list. It does nothing if the member
