@@ -10,6 +10,7 @@ import (
 	"fleet.example/fleet/core/cli/support/batchcmd"
 	"fleet.example/fleet/core/cli/support/batchcmd/follow"
 	"fleet.example/fleet/core/cli/support/releasecmd"
+	"fleet.example/fleet/core/cli/support/scriptfile"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/invocation/factory"
@@ -81,7 +82,9 @@ available as fleet order run.`,
 			command.Flags{command.Bool(&opts.detach, "detach", "print the batch ID and do not wait"), fanout.GroupFlag(&opts.group)},
 			runSpec.Flags().With(fanout.QuietFlag(&opts.quiet)).For(fanout.ManyMachines),
 		),
-		Run: factory.Run(func(ctx context.Context, c *factory.Call) error { return opts.run(ctx, c, via, runSpec) }),
+		Run: factory.Run(func(ctx context.Context, c *factory.Call) error {
+			return scriptfile.Suggest(c.Call, opts.run(ctx, c, via, runSpec))
+		}),
 	}
 }
 

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"fleet.example/fleet/core/cli/support/scriptfile"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/invocation/factory"
@@ -98,7 +99,9 @@ run.`,
 			execSpec.Flags().With(fanout.QuietFlag(&opts.quiet)).For(fanout.ManyMachines),
 		),
 		Mux: command.Mux{Begins: command.BeginsItself, Only: opts.fitsMux},
-		Run: factory.Run(func(ctx context.Context, c *factory.Call) error { return runExec(ctx, c, via, opts) }),
+		Run: factory.Run(func(ctx context.Context, c *factory.Call) error {
+			return scriptfile.Suggest(c.Call, runExec(ctx, c, via, opts))
+		}),
 	}
 }
 
