@@ -34,7 +34,7 @@ func logsCommand() *command.Command {
 		Help: "This command reads the log files, so it also works when the agent is not running.",
 		Flags: command.Flags{
 			command.Bool(&opts.follow, "f", "keep printing new lines").Alias("follow"),
-			command.Int(&opts.lines, "n", 100, "start with the last `N` lines").Alias("lines")},
+			command.Int(&opts.lines, "n", 100, "start with the last `N` lines").Alias("lines").Unlisted("tail")},
 		Run: inInstallation(func(ctx context.Context, c *command.Call, d agentpath.Dirs) error {
 			if opts.lines < 0 {
 				return fault.Usagef("-n must be at least 0, not %d", opts.lines)

@@ -45,6 +45,7 @@ func App(getenv func(string) string, b installenv.Build) *command.App {
 	nameNeighbors("", app.Commands)
 	app.Topics = append(slices.Clip(app.Topics), environmentTopic(app))
 	app.External = func() []*command.Command { return externalCommands(getenv("PATH")) }
+	app.Aliases = aliases // not in the mux, which cannot see whether a program on the user's PATH has the name
 	itself := func() *command.App { return app }
 	completer := command.Completer{Values: complete.Values, External: completeExternal}
 	app.Commands = append(app.Commands, standalone(command.ManualCommand(itself, "1")))

@@ -2,6 +2,16 @@ package cli
 
 import "fleet.example/fleet/core/fault/remedy"
 
+// aliases has the names that users know from ssh, kubectl and docker. No alias may lead to a destructive command.
+var aliases = map[string][]string{
+	"ssh":          {"shell", "rsh"},
+	"list":         {"ls"},
+	"status":       {"overview", "show"},
+	"describe":     {"show"},
+	"port-forward": {"forward"},
+	"user":         {"person"},
+}
+
 // guesses maps commands that users expect, such as "reboot", to the real command lines. They are hints rather than
 // aliases, so that the names stay available for fleet-NAME programs on PATH.
 var guesses = map[string]remedy.Step{
@@ -10,6 +20,7 @@ var guesses = map[string]remedy.Step{
 	"enroll":           addMachine,
 	"reboot":           remedy.Fix("to reboot a machine and wait for it", "run", "MACHINE", "--reboot", "--", "true").WithPlaceholder(),
 	"ping":             remedy.Look("to see when each machine last checked in", "ls"),
+	"top":              remedy.Look("to see each machine's load and free memory", "ls", "-o", "wide"),
 	"history":          remedy.Look("to see who ran what", "sessions", "--all", "--since", "30d"),
 	"freeze":           remedy.Fix("to keep a machine at its current versions", "label", "MACHINE", "fleet.freeze=all").WithPlaceholder(),
 	"unfreeze":         remedy.Fix("to let a frozen machine catch up", "label", "MACHINE", "fleet.freeze-").WithPlaceholder(),

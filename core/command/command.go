@@ -41,6 +41,9 @@ type App struct {
 	Examples string
 	// UsualFlags chooses the flags that -h explains, for commands that have many. A key is a name such as "team add".
 	UsualFlags map[string][]UsualFlag
+	// Aliases maps an unlisted name to the commands that it can mean, at any level. The first command that accepts the
+	// arguments runs. A command or an external command with the alias's name takes precedence.
+	Aliases map[string][]string
 	// Guesses has the hints for commands that people expect and that do not exist. A key is a name such as "team ls".
 	// If the person has typed one argument, it replaces the word MACHINE.
 	Guesses map[string]remedy.Step

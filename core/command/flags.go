@@ -12,6 +12,7 @@ import (
 // In the usage text, a word in back quotes names the value, as in "send `SIGNAL`".
 type Flag struct {
 	name, alias string
+	unlisted    string // see Flag.Unlisted
 	usage       string
 	variable    string   // the environment variable, if there is one
 	initial     string   // the default as the help shows it, or ""
@@ -118,6 +119,12 @@ func (f Flag) Alias(name string) Flag {
 	return f
 }
 
+// Unlisted gives the flag a further name that the help and completion omit.
+func (f Flag) Unlisted(name string) Flag {
+	f.unlisted = name
+	return f
+}
+
 // Env names the environment variable that sets the flag if the command line does not.
 func (f Flag) Env(variable string) Flag {
 	f.variable = variable
@@ -209,7 +216,7 @@ func (f *Flag) names() []string {
 // lookup returns the flag with this name or alias, or nil.
 func (list Flags) lookup(name string) *Flag {
 	for i := range list {
-		if f := &list[i]; f.name == name || (f.alias != "" && f.alias == name) {
+		if f := &list[i]; name != "" && (f.name == name || f.alias == name || f.unlisted == name) {
 			return f
 		}
 	}

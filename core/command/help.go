@@ -2,6 +2,7 @@ package command
 
 import (
 	"bufio"
+	"cmp"
 	"fmt"
 	"io"
 	"slices"
@@ -25,6 +26,9 @@ func (a *App) resolveHelp(inv *invocation, names []string) (*invocation, error) 
 			continue
 		}
 		c := find(table, name)
+		for _, meant := range a.Aliases[name] {
+			c = cmp.Or(c, find(table, meant))
+		}
 		if c == nil {
 			if i == 0 && name == allCommands {
 				inv.all = true

@@ -24,10 +24,23 @@ func synonym(word string, names []string) string {
 	return ""
 }
 
+// destructive lists the names of commands that remove something, or interrupt work.
+var destructive = []string{
+	"back", "cancel", "clean", "delete", "deny", "drain", "forget", "kill", "lock", "logout", "restart", "retire", "rm", "rollback",
+	"stop", "uninstall", "unlink",
+}
+
+// isRiskyGuess reports whether a name is destructive, and the word may mean something else. Short names are one letter
+// away from harmless words, as "stop" is from "top".
+func isRiskyGuess(word, name string) bool {
+	isClearTypo := len(name) >= 6 && distance(word, name) == 1
+	return slices.Contains(destructive, name) && !isClearTypo
+}
+
 // meant suggests corrections for an unknown command or flag, as in "did you mean ls?". It returns "" if no
 // name is similar.
 func meant(word string, names []string, show func(name string) string) string {
-	near := Nearest(word, names)
+	near := slices.DeleteFunc(Nearest(word, names), func(name string) bool { return isRiskyGuess(word, name) })
 	if same := synonym(word, names); same != "" {
 		near = []string{same}
 	}

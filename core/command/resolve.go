@@ -70,6 +70,9 @@ func (a *App) resolveInto(inv *invocation, line []string) (*invocation, error) {
 			return a.resolveHelp(inv, args)
 		}
 		c := find(table, word)
+		if c == nil {
+			c = a.alias(inv, table, word, line, args)
+		}
 		if c == nil || a.replaced(c) {
 			inv.missing, inv.unknown, inv.raw = true, word, append(inv.normal, args...)
 			return inv, nil
@@ -265,6 +268,9 @@ func (a *App) flagError(inv *invocation, err error) error {
 // boolean flags can be combined: -abc means -a -b -c. If a short flag takes a value, that value is the rest of
 // the same word, or else the next word.
 func (inv *invocation) flag(args []string) (int, error) {
+	if n := inv.jsonOutput(args); n > 0 {
+		return n, nil
+	}
 	word := args[0]
 	if name, ok := strings.CutPrefix(word, "--"); ok {
 		name, value, given := strings.Cut(name, "=")

@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"fleet.example/fleet/contrib/test/port"
 	"fleet.example/fleet/contrib/test/programs"
 	"fleet.example/fleet/core/cli"
 	"fleet.example/fleet/core/cli/clitest"
@@ -111,6 +112,11 @@ func TestWaysToAddMachinePointToAdmit(t *testing.T) {
 	p.fleet(2, "without SSH: fleet admit pi\n", "add", "pi")
 	p.fleet(2, "without SSH: fleet admit MACHINE\n", "join")
 	p.fleet(2, "without SSH: fleet admit MACHINE\n", "enroll", "dana@pi")
+	closed, err := port.Reserve()
+	if err != nil {
+		t.Fatal(err)
+	}
+	p.fleet(7, "has no SSH server: fleet admit pi\n", "install", "dana@"+closed, "--name", "pi")
 }
 
 func TestApproveRefusesUnclearCommandLines(t *testing.T) {

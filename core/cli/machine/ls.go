@@ -24,6 +24,7 @@ type lsOptions struct {
 	countBy   string
 	counts    bool
 	watch     bool
+	labels    bool
 	releases  []string
 }
 
@@ -60,6 +61,7 @@ can use as MACHINE.`,
 			command.String(&opts.countBy, "count-by", "", "count the machines by their values in `COLUMNS`").SetAnywhere(&opts.counts),
 			command.String(&opts.sortBy, "sort", "name", "sort by `KEY`: "+sortNames),
 			command.Bool(&opts.watch, "watch", "keep the list up to date; with --jsonl, print each change").Alias("w"),
+			command.Bool(&opts.labels, "show-labels", "add the labels to the table, as kubectl does").Hidden(),
 		),
 		Max: -1,
 		Mux: command.Mux{
@@ -87,11 +89,19 @@ func (o lsOptions) columns() ([]column, error) {
 	case o.output == "csv":
 		return parseColumns("-o", "name,id,presence,lifecycle,readiness,owner,version,labels,releases,blockers")
 	case o.csv():
-		return parseColumns("-o", strings.TrimPrefix(o.output, "csv="))
-	case o.output == "json" || o.output == "yaml" || o.output == "":
-		return nil, fault.Usagef("-o must be wide, ansible or a list of columns, not %q", o.output).WithHint("--json and --jsonl print JSON")
+		return o.chosenColumns(strings.TrimPrefix(o.output, "csv="))
+	case o.output == "yaml" || o.output == "":
+		return nil, fault.Usagef("-o must be wide, json, csv, ansible or a list of columns, not %q", o.output)
 	}
-	return parseColumns("-o", o.output)
+	return o.chosenColumns(o.output)
+}
+
+// chosenColumns parses a list of columns from -o, and applies --show-labels.
+func (o lsOptions) chosenColumns(list string) ([]column, error) {
+	if o.labels && !slices.Contains(strings.Split(list, ","), "labels") {
+		list += ",labels"
+	}
+	return parseColumns("-o", list)
 }
 
 func (o lsOptions) check(c *command.Call) error {
@@ -103,6 +113,8 @@ func (o lsOptions) check(c *command.Call) error {
 		return fault.Usagef("--sort must be %s, not %q", sortNames, o.sortBy)
 	case o.outputSet && c.WantsJSON():
 		return fault.Usagef("cannot use -o with --json or --jsonl")
+	case o.counts && o.labels:
+		return fault.Usagef("cannot use --count-by with --show-labels")
 	case o.counts && (o.outputSet || o.watch || o.sortBy != "name"):
 		return fault.Usagef("cannot use --count-by with -o, --sort or --watch")
 	case o.csv() && o.watch:

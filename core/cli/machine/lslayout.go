@@ -21,6 +21,7 @@ import (
 type listLayout struct {
 	key        sortKey // if nil, machines are sorted by name
 	wide       bool
+	labels     bool                                       // adds the labels to the usual columns, however narrow the terminal is
 	atTerminal bool                                       // adds the releases and the labels to the usual columns
 	columns    []column                                   // if nil, the table has its usual columns
 	links      func() (map[string]localstate.Link, error) // returns the links, keyed by machine ID; loads them once
@@ -34,7 +35,7 @@ func newListLayout(c *factory.Call, opts lsOptions) (listLayout, error) {
 	if c.Strict && len(columns) == 1 && !opts.counts && !opts.csv() {
 		c.NoHeader = true // a loop would take the header for a machine
 	}
-	layout := listLayout{key: sortKeys[opts.sortBy], wide: opts.wide(), columns: columns, atTerminal: command.IsTerminal(c.Stdout)}
+	layout := listLayout{key: sortKeys[opts.sortBy], wide: opts.wide(), labels: opts.labels, columns: columns, atTerminal: command.IsTerminal(c.Stdout)}
 	layout.links = sync.OnceValues(func() (map[string]localstate.Link, error) { return linksByMachine(c) })
 	if !layout.wide {
 		return layout, nil
@@ -100,6 +101,8 @@ func (l listLayout) grid(machines []wire.Machine) *termtable.Grid {
 		g.Flex = nil
 		g.Continues = true
 		extend(l.wideColumns, "CPUS", "LOAD", "FREE-MEMORY", "FREE-DISK", "SESSIONS", "ORDERS", "VERSION", "ACCOUNT", "HOST", "LABELS")
+	} else if l.labels {
+		extend(func(m wire.Machine) []string { return []string{cmp.Or(phrase.Pairs(m.Labels), "-")} }, "LABELS")
 	} else if l.atTerminal {
 		extend(releasesAndLabels, "RELEASES", "LABELS")
 		g.Spare = []int{len(g.Head) - 1, len(g.Head) - 2}

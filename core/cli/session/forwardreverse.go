@@ -39,6 +39,9 @@ func parseReverse(word string) (reverseSpec, error) {
 	if port, err := strconv.ParseUint(s.target, 10, 16); (err != nil || port == 0) && !strings.HasPrefix(s.target, "/") {
 		return bad("TARGET must be a port from 1 to 65535, or the absolute path of a UNIX socket on this workstation")
 	}
+	if colon := strings.LastIndexByte(s.listen, ':'); colon >= 0 && isLocalHost(s.listen[colon+1:]) && !strings.HasPrefix(s.target, "/") {
+		s.listen = s.listen[:colon] // as in ssh -R
+	}
 	if strings.HasPrefix(s.listen, "/") || strings.HasPrefix(s.listen, "~/") {
 		if strings.Contains(s.listen, ":") {
 			return bad("TARGET is always on this workstation, so omit the host")

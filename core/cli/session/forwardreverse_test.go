@@ -9,7 +9,8 @@ import (
 // reverseWords maps arguments to their meaning. The zero value stands for an error.
 var reverseWords = map[string]reverseSpec{
 	"80": {"127.0.0.1:80", "80"}, "0:80": {"127.0.0.1:0", "80"}, "localhost:1:80": {"127.0.0.1:1", "80"}, "[::1]:1:/s": {"[::1]:1", "/s"},
-	"~/s:80": {"~/s", "80"}, "/a:/b": {"/a", "/b"},
+	"~/s:80": {"~/s", "80"}, "/a:/b": {"/a", "/b"}, "1:localhost:80": {"127.0.0.1:1", "80"}, "~/s:127.0.0.1:80": {"~/s", "80"},
+	"0.0.0.0:1:localhost:80": {}, "1:localhost:/s": {},
 	"": {}, "0": {}, ":80": {}, "80:": {}, "65536": {}, "0:agent": {}, "0.0.0.0:1:80": {}, "1:example.org:80": {}, "/s:example.org:80": {}, "s:80": {},
 }
 

@@ -65,12 +65,20 @@ func parseForward(word string) (forwardSpec, error) {
 		}
 		s.port, rest = n, target
 	}
+	if host, port, _ := strings.Cut(rest, ":"); isLocalHost(host) { // as in ssh -L
+		if _, isPort := number(port); isPort {
+			rest = port
+		}
+	}
 	if !isTarget(rest) {
 		return bad(notTarget(rest))
 	}
 	s.target = rest
 	return s, nil
 }
+
+// isLocalHost reports whether a host name means the loopback interface that a TARGET port is on.
+func isLocalHost(host string) bool { return host == "localhost" || host == "127.0.0.1" }
 
 // notTarget returns the reason why a word is not a valid TARGET.
 func notTarget(t string) string {

@@ -44,7 +44,7 @@ func logsCommand(via reach.Reach) *command.Command {
 		Max: -1,
 		Flags: command.Flags{
 			command.Bool(&opts.follow, "f", "keep printing new lines").Alias("follow"),
-			command.Int(&opts.lines, "n", 100, "start with the last `N` lines").Alias("lines").SetAnywhere(&opts.linesSet),
+			command.Int(&opts.lines, "n", 100, "start with the last `N` lines").Alias("lines").Unlisted("tail").SetAnywhere(&opts.linesSet),
 			command.Bool(new(bool), "jsonl", "print JSON Lines").Alias("json"), // see command.Call.JSONLines
 			command.Bool(&opts.request, "request", "ask the machine to upload its log to the plane"),
 			command.Bool(&opts.wait, "wait", "with --request, wait for the upload and print it"),
