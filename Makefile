@@ -120,7 +120,7 @@ demo: ## show the main job: as root on Linux on two hosts of its own, otherwise 
 	$(BUILD) -o .cache/demo/ ./contrib/demo/terminal ./contrib/test/lab/cmd/loopback $(if $(filter linux-%,$(NATIVE)),./contrib/test/lab/cmd/lab)
 	contrib/demo/demo.sh $(DEMO_PIPE)
 
-recording: ## run the demo as root, and record the rollout and the shell for the README
+recording: ## run the demo as root, and record the shell and the rollout for the README
 	$(BUILD) -o .cache/demo/ ./contrib/demo/record
 	@$(MAKE) --no-print-directory demo DEMO_PIPE='2>&1 | .cache/demo/record docs/demo.svg'
 

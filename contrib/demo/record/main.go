@@ -16,8 +16,15 @@ import (
 	"fleet.example/fleet/core/text/ansi"
 )
 
-// The recording begins with the first of these comments of the demo, and stops before the second.
-const firstLine, afterLastLine = "# v2 is broken", "# Ctrl-"
+// scenes maps the start of a comment in the demo to whether the recording shows that part.
+var scenes = map[string]bool{
+	"# Two machines behind NAT. ": true,
+	"# Ctrl-":                     false,
+	"# v2 is broken":              true,
+	afterLastScene:                false,
+}
+
+const afterLastScene = "# Update the agents"
 
 const (
 	columns               = 112
@@ -53,27 +60,42 @@ func record(input io.Reader) (lines []line, err error) {
 	var at time.Duration
 	var previous time.Time
 	recording, complete := false, false
+	comments := 0
 	scanner := bufio.NewScanner(input)
 	for scanner.Scan() {
 		screen := ansi.NewScreen(0, 0)
 		screen.Scan(scanner.Bytes())
 		text := strings.TrimSpace(string(screen.Text()))
-		complete = complete || (recording && strings.HasPrefix(text, afterLastLine))
-		recording = !complete && (recording || strings.HasPrefix(text, firstLine))
+		complete = complete || (recording && strings.HasPrefix(text, afterLastScene))
+		for start, shown := range scenes {
+			if strings.HasPrefix(text, start) {
+				recording = shown
+			}
+		}
 		if !recording || text == "" {
 			continue
 		}
-		at += min(max(time.Since(previous), shortestPause), longestPause)
+		isComment := strings.HasPrefix(text, "# ")
+		if isComment {
+			comments++
+		}
+		switch {
+		case comments == 1: // the first scene is visible from the start, so that the image never opens blank
+		case isComment:
+			at += longestPause
+		default:
+			at += min(max(time.Since(previous), shortestPause), longestPause)
+		}
 		previous = time.Now()
-		if strings.HasPrefix(text, "# ") && lines != nil {
+		if isComment && lines != nil {
 			lines = append(lines, line{"", at})
 		}
 		for row := range slices.Chunk([]rune(text), columns) {
 			lines = append(lines, line{string(row), at})
 		}
 	}
-	if !complete {
-		err = errors.New("the demo did not show the rollout and the shell; run it as root on Linux")
+	if !complete || comments < 3 {
+		err = errors.New("the demo did not show the shell and the rollout; run it as root on Linux")
 	}
 	return lines, errors.Join(err, scanner.Err())
 }
@@ -86,8 +108,12 @@ func draw(lines []line) string {
 		columns*charWidth+2*margin, len(lines)*lineHeight+2*margin)
 	svg.WriteString(`<rect width="100%" height="100%" rx="6" fill="#1c2128"/>` + "\n")
 	for i, l := range lines {
-		fmt.Fprintf(&svg, `<text x="%d" y="%d" fill="%s">%s<animate attributeName="opacity" calcMode="discrete" values="0;1" keyTimes="0;%.3f" dur="%.1fs" repeatCount="indefinite"/></text>`+"\n",
-			margin, margin+(i+1)*lineHeight-4, colorOf(l.text), html.EscapeString(l.text), l.at.Seconds()/total.Seconds(), total.Seconds())
+		fmt.Fprintf(&svg, `<text x="%d" y="%d" fill="%s">%s`, margin, margin+(i+1)*lineHeight-4, colorOf(l.text), html.EscapeString(l.text))
+		if l.at > 0 {
+			fmt.Fprintf(&svg, `<animate attributeName="opacity" calcMode="discrete" values="0;1" keyTimes="0;%.3f" dur="%.1fs" repeatCount="indefinite"/>`,
+				l.at.Seconds()/total.Seconds(), total.Seconds())
+		}
+		svg.WriteString("</text>\n")
 	}
 	return svg.String() + "</svg>\n"
 }
