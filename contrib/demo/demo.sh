@@ -327,7 +327,7 @@ shell_through_nat() {
   printf '$ fleet attach kiosk work\n'
   : >"$dir/terminal"
   {
-    wait_for "the question" grep -q '? $' "$dir/terminal"
+    wait_for "the question" grep -qF "data'? " "$dir/terminal" # attach redraws the screen, so more follows on the line
     echo n
     wait_for "the next prompt" grep -q '\$ $' "$dir/terminal"
     echo 'exit 0'
