@@ -68,7 +68,7 @@ prefix=${platform#*/}.
 if [ -z "$help" ] && contains "$shared" admission; then
   case $(ls -lLd -- "$0") in
   ????------*) ;;
-  *) fail 1 "$0 contains a secret, but other accounts can access it; run: chmod 600 $(quoted "$0") (on a USB stick, copy the file to your home directory first)" ;;
+  *) fail 1 "$0 contains a secret, but other accounts can access it; if it is on a USB stick, copy it to your home directory first; then run: chmod 600 $(quoted "$0")" ;;
   esac
 fi
 for tool in tar gzip mktemp tail wc; do
