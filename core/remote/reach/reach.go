@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"net"
+	"strings"
 	"sync"
 	"sync/atomic"
 
@@ -226,6 +227,9 @@ func (t *linked) do(ctx context.Context, h mux.Hello) (net.Conn, *mux.Answer, er
 
 // adviseReinstall gives the command with which a reinstalled host keeps its machine's name and labels.
 func adviseReinstall(err error, l localstate.Link) error {
+	if strings.HasPrefix(fault.Of(err).Hint, "fleet update ") { // only the program is missing, and the identity is intact
+		return err
+	}
 	words := []string{"fleet", "install", l.Machine, "--replace"}
 	if l.Name != "" {
 		words = append(words, "--name", l.Name)
