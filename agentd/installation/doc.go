@@ -52,7 +52,7 @@
 //   - `release-files/`: the archives of the current and previous versions. Removing them costs only a download.
 //   - `failing-checks`: the names of the health checks that have a warning.
 //   - `findings.json`: the blocking findings of vendors' probes.
-//   - `service-backups/`: edited service files that a user had fleet overwrite.
+//   - `service-backups/`: edited service files that a user had fleet overwrite, and the last overwrite's journal.
 //   - `facts.d/`: the owner's facts.
 //   - `verified-plugins/`: verified copies of the probes, and notes on which files are verified.
 //   - `facts.json`, `groups`, `row.json`, `log-request`, `revoked`, `*.lock`, `lock`: agentd's own notes.

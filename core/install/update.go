@@ -45,7 +45,7 @@ func (e *Env) Update(ctx context.Context, l sshlink.Link) (*wire.Install, error)
 	}
 	changed, err := update(m.progress, m.inst, art).Run(ctx)
 	if err != nil {
-		return doc, m.inst.SuggestOverwrite(ctx, err)
+		return doc, m.inst.SuggestOverwrite(ctx, m.progress, err)
 	}
 	if changed {
 		err = m.recordVersion(ctx, art.ID)

@@ -169,8 +169,16 @@ func TestRunitTemplateOverSSH(t *testing.T) { // R4, R29, R40
 	w.must("fleet", "rollback", "box")
 	w.sh(h, "root", lastLine+" | grep 1.0.0")
 
+	t.Log("it also restores an overwritten edit, which still counts as an edit")
+	w.sh(h, "root", "echo '# mine' >>/etc/sv/fleet-agent-dana/run")
+	w.must("fleet", "update", "box", "--overwrite-service-files")
+	w.sh(h, "root", lastLine+" | grep 2.0.0")
+	w.must("fleet", "rollback", "box")
+	w.sh(h, "root", lastLine+" | grep mine")
+	w.fails(0, "was edited", "update", "box")
+
 	t.Log("without that copy, root does not run the machine's plugin")
-	w.must("fleet", "update", "box")
+	w.must("fleet", "update", "box", "--overwrite-service-files")
 	w.sh(h, "root", "rm /var/lib/fleet-agent-service/*")
 	w.fails(0, "only root can change them", "rollback", "box")
 	w.sh(h, "root", lastLine+" | grep 2.0.0")

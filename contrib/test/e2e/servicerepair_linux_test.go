@@ -69,6 +69,11 @@ sed -i "s|\"written\": \[|\"unproven\": true, & {\"path\": \"$unit\", \"sha256\"
 			h := w.host(lab.HostSpec{})
 			w.allowSudo(h)
 			w.install(h, s.account, "box", "--scope", s.scope)
+			// The machine has a previous version, which was rolled back. No repair may run it or stop skipping it.
+			other := strings.Repeat("0", 64)
+			w.onService(h, s, "cd $data; cp -a current/. versions/"+other+"; ln -s versions/"+other+" previous; echo "+other+" >held; chown "+s.account+" held")
+			const listVersions = "cd $data; readlink current previous; cat held"
+			versions := w.onService(h, s, listVersions)
 			for _, state := range []struct{ name, script string }{
 				{"stopped by the service manager", stop},
 				{"unit removed", stop + "rm $unit; ctl daemon-reload"},
@@ -82,6 +87,9 @@ sed -i "s|\"written\": \[|\"unproven\": true, & {\"path\": \"$unit\", \"sha256\"
 			w.onService(h, s, stop+spoil)
 			w.followHints("bad edit, found by an update", "update", "box")
 			w.onService(h, s, "grep /bin/false $data/service-backups/$name.*")
+			if got := w.onService(h, s, listVersions); got != versions {
+				t.Errorf("want the current, previous and skipped versions to stay\n%s\ngot\n%s", versions, got)
+			}
 
 			w.must("fleet", "stop", "box")
 			w.nothing(h, "root", "pgrep -x agentd")
@@ -96,6 +104,50 @@ sed -i 's|^Type=notify|&\nEnvironment=PROXY=secret|' $unit; chmod 600 $unit; ctl
 				t.Errorf("want the error of the failed command, got %s", r)
 			}
 			w.onService(h, s, "grep PROXY=secret $unit; test $(stat -c %a $unit) = 600")
+			w.must("fleet", "exec", "box", "--", "true")
+		})
+	}
+}
+
+func TestFailedCanaryRestoresOverwrittenEdit(t *testing.T) { // R4
+	t.Parallel()
+	for _, c := range []struct {
+		name       string
+		scope      serviceScope
+		newVersion bool
+	}{
+		{"new version, on the machine", serviceScopes[0], true},
+		{"same version, from the workstation", serviceScopes[1], false},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			t.Parallel()
+			s := c.scope
+			w := newWorld(t)
+			h := w.host(lab.HostSpec{})
+			w.allowSudo(h)
+			w.install(h, s.account, "box", "--scope", s.scope)
+			if c.newVersion {
+				w.installTemplate("fleet-probe-acme", "1.0.0")
+			}
+			w.onService(h, s, `sed -i 's|^Type=notify|&\nEnvironment=PROXY=secret|' $unit; chmod 600 $unit; ctl daemon-reload`)
+			const describe = "cat $unit $data/service-files.json; stat -c %a $unit; readlink $data/current"
+			before := w.onService(h, s, describe)
+
+			update := w.cmd(t.Context(), "fleet", "update", "box", "--overwrite-service-files", "--canary", "1")
+			var said strings.Builder
+			update.Stderr = &said
+			if err := update.Start(); err != nil {
+				t.Fatal(err)
+			}
+			w.nothing(h, s.owner, "grep PROXY "+s.unit+"; cd "+s.data+"; grep unproven service-files.json; ls | grep service-change")
+			w.onService(h, s, "ctl stop $name")
+			if update.Wait() == nil {
+				t.Fatalf("want the update to fail, got %s", &said)
+			}
+			if got := w.onService(h, s, describe); got != before {
+				t.Errorf("want the unit, its record and the version to return to\n%s\ngot\n%s\nthe update printed: %s", before, got, &said)
+			}
+			w.onService(h, s, "ctl show -p Environment $name | grep PROXY=secret")
 			w.must("fleet", "exec", "box", "--", "true")
 		})
 	}

@@ -39,10 +39,11 @@ const (
 // It appends its log to the writer that openLog returns for the data directory. Installers of other versions run it, so
 // its arguments must stay compatible. The actions are:
 //
-//	apply VERSION  for an installer, which holds the install lock
-//	catch-up       for the agent, if the files may not be those of its version
-//	watch          the main process of the recovery service
-//	recover        undoes an interrupted change
+//	apply VERSION   for an installer, which holds the install lock
+//	undo-overwrite  for the same installer, if its update fails after apply has overwritten edits
+//	catch-up        for the agent, if the files may not be those of its version
+//	watch           the main process of the recovery service
+//	recover         undoes an interrupted change
 func ServiceMain(args []string, version string, openLog func(data string) io.Writer, stdout, stderr io.Writer) int {
 	var step steps.ServiceStep
 	var req steps.ServiceRequest
@@ -102,6 +103,8 @@ func runStep(ctx context.Context, step steps.ServiceStep, action string, req ste
 	switch action {
 	case "apply":
 		return step.Apply(ctx, req)
+	case "undo-overwrite":
+		return steps.ServiceOutcome{}, step.UndoOverwrite(ctx)
 	case "catch-up":
 		return step.CatchUp(ctx)
 	case "recover":

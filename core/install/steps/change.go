@@ -20,13 +20,19 @@ type VersionChange struct {
 	checked bool
 }
 
+// The steps that start the agent.
+const (
+	stepRestart    = "restart"
+	stepFirstCheck = "first-check"
+)
+
 // restart runs the steps "restart" and "first-check". If agentd answers, become() restarts it as the other version.
 func (c VersionChange) restart(ctx context.Context, become func(context.Context) error) error {
 	begin := c.Inst.justNow()
 	if c.AgentDown && c.To != "" { // the service files may be the reason; a failure shows again below
 		c.applyService(ctx, c.To, c.From)
 	}
-	err := c.Progress.Step(ctx, "restart", func(ctx context.Context) (bool, string, error) {
+	err := c.Progress.Step(ctx, stepRestart, func(ctx context.Context) (bool, string, error) {
 		if c.AgentDown {
 			return false, "by the service manager", c.Inst.restartService(ctx)
 		}
@@ -35,7 +41,7 @@ func (c VersionChange) restart(ctx context.Context, become func(context.Context)
 	if err != nil {
 		return err
 	}
-	return c.Progress.Require(ctx, "first-check", func(ctx context.Context) error {
+	return c.Progress.Require(ctx, stepFirstCheck, func(ctx context.Context) error {
 		if _, err := c.Inst.AwaitCheck(ctx, begin); err != nil {
 			return err
 		}
@@ -63,9 +69,14 @@ func (c VersionChange) finish(ctx context.Context, restartErr error) error {
 	return nil
 }
 
-// Undo returns to the former version after the new one has failed to complete a check, or to keep running.
+// Undo returns to the former version after the new one has failed to complete a check, or to keep running. It
+// also restores the edits that this change overwrote.
 func (c VersionChange) Undo(ctx context.Context, why error) error {
-	if c.From == "" || ctx.Err() != nil {
+	if ctx.Err() != nil {
+		return why
+	}
+	if c.From == "" {
+		c.restoreEdits(ctx)
 		return why
 	}
 	begin := c.Inst.justNow()
@@ -85,6 +96,7 @@ func (c VersionChange) Undo(ctx context.Context, why error) error {
 				return false, "", err
 			}
 		}
+		c.restoreEdits(ctx)
 		if _, err := c.Inst.ApplyService(ctx, ServiceRequest{Version: c.From}, c.To); err != nil {
 			c.Inst.env.warn("%v", err)
 		}

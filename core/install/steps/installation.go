@@ -38,6 +38,8 @@ type Installation struct {
 	Manager  osservice.Manager  // nil until a plugin is needed
 	detected *sdk.Detection     // the result of manager.Detect; nil until Detect has run
 	state    servicestate.State // read together with the start of Manager
+	// undoOverwrite returns to the edited service files that this operation replaced. It is nil if there are none.
+	undoOverwrite func(context.Context) error
 
 	Machine       string // the machine ID; "" until the plane or the agent has named it
 	planeURL      string // for hints

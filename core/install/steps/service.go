@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"path"
 	"slices"
@@ -111,12 +112,20 @@ func (inst *Installation) ApplyService(ctx context.Context, req ServiceRequest, 
 	}
 	local, isLocal := inst.Conn.(localConnection)
 	args := []string{fmt.Sprintf("--unattended=%t", local.session != ""), "--manager", req.Manager}
+	var before servicestate.State
 	if req.Overwrite { // older versions reject the flag
 		args = append(args, "--overwrite")
+		before, _ = osservice.ReadState(ctx, inst.Remote, inst.Dirs.Data)
 	}
 	outcome, err := inst.runServiceStep(ctx, req.Version+" "+fallback, append(args, "apply", req.Version)...)
+	if len(outcome.Backups) > 0 {
+		inst.undoOverwrite = func(ctx context.Context) error {
+			_, err := inst.runServiceStep(ctx, req.Version+" "+fallback, "undo-overwrite")
+			return err
+		}
+	}
 	if err == nil && outcome.NeedsWorkstation && !isLocal {
-		outcome, err = inst.applyFromWorkstation(ctx, req, outcome)
+		outcome, err = inst.applyFromWorkstation(ctx, req, outcome, before.Outdated)
 	}
 	if b := outcome.Outdated; b != nil {
 		inst.env.warn("%s; %s", b.Detail, fault.ForMachine(b.Remedy, cmp.Or(inst.Machine, "MACHINE")))
@@ -124,14 +133,20 @@ func (inst *Installation) ApplyService(ctx context.Context, req ServiceRequest, 
 	if err != nil || !outcome.Applied {
 		return outcome, err
 	}
+	return outcome, inst.rereadService(ctx)
+}
+
+// rereadService picks up the record that the step has written.
+func (inst *Installation) rereadService(ctx context.Context) error {
 	inst.StopManager()
 	record, err := inst.ReadRecord(ctx)
 	inst.UseRecord(record)
-	return outcome, err
+	return err
 }
 
 // applyFromWorkstation runs the step with the workstation's plugin. It returns onMachine if it cannot do better.
-func (inst *Installation) applyFromWorkstation(ctx context.Context, req ServiceRequest, onMachine ServiceOutcome) (ServiceOutcome, error) {
+// `warning` is the one that the machine had before an overwrite.
+func (inst *Installation) applyFromWorkstation(ctx context.Context, req ServiceRequest, onMachine ServiceOutcome, warning *wire.Blocker) (ServiceOutcome, error) {
 	if inst.lacksRoot() && !inst.Facts.Sudo {
 		return onMachine, nil
 	}
@@ -145,17 +160,23 @@ func (inst *Installation) applyFromWorkstation(ctx context.Context, req ServiceR
 		}
 		return ServiceOutcome{}, err
 	}
+	if req.Overwrite { // the machine has just recorded that it needs root, which must not outlast a restore of the edits
+		change.state.Outdated = warning
+	}
 	var err error
 	if change.copies, err = inst.readRootCopies(ctx); err != nil {
 		return ServiceOutcome{}, err
 	}
-	otherPlugin := onMachine.Wanted != nil && !slices.Equal(onMachine.Wanted, osservice.Hashes(change.next.Files))
+	otherPlugin := onMachine.Wanted != nil && !slices.Equal(onMachine.Wanted, change.rendered)
 	if otherPlugin && !change.useRootCopy(onMachine.Wanted) {
 		return onMachine, nil
 	}
 	outcome, err := change.run(ctx)
 	if err != nil {
 		inst.logFailure(ctx, err)
+	}
+	if len(outcome.Backups) > 0 { // from memory, because the account can write the backups
+		inst.undoOverwrite = change.restore
 	}
 	return outcome, err
 }
@@ -194,9 +215,29 @@ func (c VersionChange) applyService(ctx context.Context, version, fallback strin
 	return outcome.Applied, err
 }
 
-// SuggestOverwrite adds a hint to a failed update if the agent is down and one of its service files is edited.
-func (inst *Installation) SuggestOverwrite(ctx context.Context, failure error) error {
-	if _, err := inst.Status(ctx); err == nil || inst.env.OverwriteServiceFiles {
+// restoreEdits undoes this change's overwrite, if there was one. If the agent was down, the edits may be the reason, so
+// they stay in their backups.
+func (c VersionChange) restoreEdits(ctx context.Context) {
+	if c.Inst.undoOverwrite == nil || c.AgentDown {
+		return
+	}
+	err := c.Progress.Step(ctx, StepService, func(ctx context.Context) (bool, string, error) {
+		return false, "restored the edited service files", errors.Join(c.Inst.undoOverwrite(ctx), c.Inst.rereadService(ctx))
+	})
+	if err != nil {
+		c.Inst.env.warn("cannot restore the edited service files from %s: %v", path.Join(c.Inst.Dirs.Data, backupDir), err)
+	}
+}
+
+// SuggestOverwrite adds a hint to a failed update if the agent did not start, and one of its service files is edited.
+func (inst *Installation) SuggestOverwrite(ctx context.Context, p *Progress, failure error) error {
+	isFailedStart := func(s wire.Step) bool {
+		return s.Status == wire.StepFailed && (s.Name == stepRestart || s.Name == stepFirstCheck)
+	}
+	if inst.env.OverwriteServiceFiles || !slices.ContainsFunc(p.Doc.Steps, isFailedStart) {
+		return failure
+	}
+	if _, err := inst.Status(ctx); err == nil {
 		return failure
 	}
 	state, _ := osservice.ReadState(ctx, inst.Remote, inst.Dirs.Data)
@@ -204,7 +245,7 @@ func (inst *Installation) SuggestOverwrite(ctx context.Context, failure error) e
 	if hint == "" {
 		return failure
 	}
-	return fault.Of(failure).WithHint("%s", fault.ForMachine(printable.Line(hint), inst.Machine))
+	return AddHint(failure, fault.ForMachine(printable.Line(hint), inst.Machine))
 }
 
 // undoInterruptedChange removes the recovery service that an interrupted step may have left.

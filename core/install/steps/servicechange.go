@@ -23,7 +23,7 @@ const changeTimeout = 3 * time.Minute
 
 // run applies the layout that render has computed.
 func (c *serviceChange) run(ctx context.Context) (ServiceOutcome, error) {
-	applied := servicestate.State{Version: c.req.Version, Written: osservice.Hashes(c.next.Files), Details: c.next.Spec.Details}
+	applied := servicestate.State{Version: c.req.Version, Written: c.rendered, Details: c.next.Spec.Details}
 	if err := c.compare(ctx); err != nil {
 		return ServiceOutcome{}, err
 	}

@@ -3,17 +3,22 @@ package steps
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"path"
 	"slices"
 
 	"fleet.example/fleet/core/install/osservice"
 	"fleet.example/fleet/core/install/servicestate"
+	"fleet.example/fleet/core/system/durable"
 	"fleet.example/fleet/core/system/hostshell"
 )
 
 // backupDir is the directory in the data directory that holds overwritten edits.
 const backupDir = "service-backups"
+
+// overwriteFile is the journal of the last overwrite that ran on the machine, relative to the data directory.
+const overwriteFile = backupDir + "/last-overwrite.json"
 
 // backUpEdits copies the edited files that the change will overwrite, and returns the paths of the copies.
 func (c *serviceChange) backUpEdits(ctx context.Context) (backups []string, err error) {
@@ -31,7 +36,37 @@ func (c *serviceChange) backUpEdits(ctx context.Context) (backups []string, err 
 		}
 		backups = append(backups, backup)
 	}
-	return backups, nil
+	if len(backups) == 0 || c.remote {
+		return backups, nil
+	}
+	b, err := json.Marshal(journal{Old: c.old, Next: c.next, State: c.state})
+	if err == nil {
+		_, err = c.inst.Remote.WriteFile(ctx, path.Join(c.inst.Dirs.Data, overwriteFile), b, 0o600, false)
+	}
+	return backups, err
+}
+
+// UndoOverwrite returns to the files that the last overwrite replaced.
+func (s ServiceStep) UndoOverwrite(ctx context.Context) error {
+	c, err := s.newChange(ctx, ServiceRequest{})
+	if err != nil {
+		return err
+	}
+	if c.inst.lacksRoot() { // the account can write the journal
+		return errors.New("only root can change the service files")
+	}
+	b, err := durable.ReadPrivate(path.Join(s.Dirs.Data, overwriteFile), maxJournal)
+	if err != nil {
+		return err
+	}
+	var j journal
+	if err := json.Unmarshal(b, &j); err != nil {
+		return fmt.Errorf("%s is damaged: %w", overwriteFile, err)
+	}
+	c.old = j.Old
+	c.next = j.Next
+	c.state = j.State
+	return c.restore(ctx)
 }
 
 // rootCopyDir holds a file for each non-root account whose system service was changed. It lists the last two layouts
@@ -88,7 +123,7 @@ func (c *serviceChange) secureOldFiles(ctx context.Context) error {
 		}
 		return nil
 	}
-	others := slices.DeleteFunc(c.copies, func(r rootCopy) bool { return r.has(osservice.Hashes(c.old.Files)) })
+	others := slices.DeleteFunc(c.copies, func(r rootCopy) bool { return r.has(osservice.Hashes(c.old.Files)) || r.startedAs(c.state.Written) })
 	b, err := json.Marshal(append([]rootCopy{{c.old, c.state}}, others[:min(len(others), 1)]...))
 	if err == nil {
 		_, err = c.inst.Remote.WriteFile(ctx, c.inst.rootCopyFile(), b, 0o600, true)
@@ -100,16 +135,23 @@ func (r rootCopy) has(files []servicestate.Written) bool {
 	return slices.Equal(osservice.Hashes(r.Layout.Files), files)
 }
 
+// startedAs reports whether the copy has the given files, apart from an administrator's edits.
+func (r rootCopy) startedAs(files []servicestate.Written) bool {
+	return len(files) > 0 && slices.Equal(r.State.Written, files)
+}
+
 func containsAll(all, some []servicestate.Written) bool {
 	return !slices.ContainsFunc(some, func(w servicestate.Written) bool { return !slices.Contains(all, w) })
 }
 
-// useRootCopy makes the saved layout with the given files the new one, and reports whether there is one.
+// useRootCopy makes the saved layout with the given files the new one, and reports whether there is one. The
+// layout can contain edits, unless the user asked to overwrite them.
 func (c *serviceChange) useRootCopy(files []servicestate.Written) bool {
-	i := slices.IndexFunc(c.copies, func(r rootCopy) bool { return r.has(files) })
+	i := slices.IndexFunc(c.copies, func(r rootCopy) bool { return r.has(files) || (r.startedAs(files) && !c.req.Overwrite) })
 	if i < 0 || c.switches() {
 		return false
 	}
 	c.next = c.copies[i].Layout
+	c.rendered = files
 	return true
 }

@@ -41,6 +41,7 @@ type serviceChange struct {
 	// Set by render.
 	state          servicestate.State
 	next           layout
+	rendered       []servicestate.Written // the files of next without any edits, so that those still count as edits
 	sparesSessions bool
 
 	// Set by compare.
@@ -113,6 +114,7 @@ func (c *serviceChange) render(ctx context.Context) (err error) {
 	s.Spec.Details = found.Details
 	rendered, err := s.Render(ctx)
 	c.next = layout{Version: c.req.Version, Spec: s.Spec, Record: osservice.NewRecord(s.Spec, s.Manager.Description(), found, rendered), Files: rendered.Files}
+	c.rendered = osservice.Hashes(rendered.Files)
 	c.sparesSessions = found.SparesSessions
 	return err
 }
@@ -256,6 +258,8 @@ func planFiles(old, next []sdk.File, onDisk map[string][]byte, h fileHistory, ov
 	for _, f := range next {
 		switch {
 		case bytes.Equal(onDisk[f.Path], f.Content):
+		case f.Content == nil: // root's copy omits an edited file that its change left alone
+			untouched[f.Path] = true
 		case !isEdited(f.Path):
 			p.differs = true
 			p.matters = p.matters || essence(onDisk[f.Path]) != essence(f.Content)
@@ -294,7 +298,7 @@ func outdated(why, remedy string) *wire.Blocker {
 
 // Remedies for wire.CodeServiceOutdated.
 const (
-	updateOverSSH   = "to apply the new ones, run over SSH: fleet update MACHINE; or run the bundle on the machine: sh fleet-join.sh"
+	updateOverSSH   = "to apply the new ones, run over SSH: fleet update MACHINE; or create a bundle with fleet artifact bundle, and run it on the machine"
 	updateWithSudo  = "to apply the new ones, let %s use sudo without a password, install this version of the plugin on your workstation, and run over SSH: fleet update MACHINE"
 	overwriteEdits  = "to back up the edits and try the new ones, run: fleet update MACHINE --overwrite-service-files --or-order"
 	updateWhenFixed = "read the cause with fleet logs MACHINE, then run fleet update MACHINE with a version that works"

@@ -95,3 +95,23 @@ func TestLimitsOfServiceStep(t *testing.T) { // R4, R40
 		}
 	}
 }
+
+func TestRootCopyIsChosenByItsOriginalFiles(t *testing.T) { // R4
+	for _, c := range []struct {
+		name, saved, wanted string // fleet had written "v1"
+		overwrite, used     bool
+	}{
+		{name: "not edited", saved: "v1", wanted: "v1", used: true},
+		{name: "edited", saved: "mine", wanted: "v1", used: true},
+		{name: "edited, and the user wants no edits", saved: "mine", wanted: "v1", overwrite: true},
+		{name: "another version", saved: "mine", wanted: "v0"},
+	} {
+		saved := rootCopy{layout{Files: unit(c.saved)}, servicestate.State{Written: hashOf("v1")}}
+		change := &serviceChange{req: ServiceRequest{Overwrite: c.overwrite}, copies: []rootCopy{saved}}
+		if used := change.useRootCopy(hashOf(c.wanted)); used != c.used {
+			t.Errorf("%s: the copy is used: %v", c.name, used)
+		} else if used && !slices.Equal(change.rendered, hashOf("v1")) {
+			t.Errorf("%s: want the hash of the original file, got %v", c.name, change.rendered)
+		}
+	}
+}

@@ -15,6 +15,9 @@ type updater struct {
 	inst      *Installation
 	art       *artifact.Artifact
 	agentDown bool // agentd does not answer, so the new version gets no trial run
+	// sameVersion means that the machine is already on the version, so the update only repairs it. A failure then
+	// says nothing about the version, and must neither skip it nor return to the previous one.
+	sameVersion bool
 
 	// requireIdle returns an error if the update must be deferred (R4).
 	requireIdle func(context.Context) error
@@ -48,6 +51,7 @@ func RepairingUpdate(p *Progress, inst *Installation, art *artifact.Artifact) *u
 
 // Run installs the artifact. `changed` is true only if the machine has switched to it.
 func (op *updater) Run(ctx context.Context) (changed bool, err error) {
+	op.sameVersion = op.inst.Found.Current == op.art.ID && op.inst.RunsVersion(ctx, op.art.ID)
 	if op.isDone(ctx) {
 		// The machine has the version that is wanted, so a return to it needs no more attention.
 		if err := op.inst.Remote.Remove(ctx, false, path.Join(op.inst.Dirs.Data, crashguard.ReturnLink)); err != nil {
@@ -58,10 +62,14 @@ func (op *updater) Run(ctx context.Context) (changed bool, err error) {
 		if err != nil {
 			return false, err
 		}
-		if _, err := (VersionChange{Progress: op.progress, Inst: op.inst}).applyService(ctx, op.art.ID, ""); err != nil {
+		change := VersionChange{Progress: op.progress, Inst: op.inst}
+		if _, err := change.applyService(ctx, op.art.ID, ""); err != nil {
 			return false, err
 		}
-		return false, op.stayUp(ctx, true)
+		if err := op.stayUp(ctx, true); err != nil {
+			return false, change.Undo(ctx, err)
+		}
+		return false, nil
 	}
 	if err := op.inst.refuseLostChange(ctx, op.agentDown); err != nil {
 		return false, err
@@ -72,6 +80,9 @@ func (op *updater) Run(ctx context.Context) (changed bool, err error) {
 	if err := op.switchVersion(ctx); err != nil {
 		return false, err
 	}
+	if skipped := op.inst.Found.Skipped; op.sameVersion && skipped != op.art.ID && skipped != Unreadable {
+		return true, nil // another version may have failed, and it stays skipped
+	}
 	op.inst.SetSkipped(ctx, "")
 	op.inst.Prune(ctx)
 	return true, nil
@@ -79,12 +90,11 @@ func (op *updater) Run(ctx context.Context) (changed bool, err error) {
 
 // isDone reports whether the artifact is current, intact and running.
 func (op *updater) isDone(ctx context.Context) bool {
-	inst := op.inst
-	if inst.Found.Current != op.art.ID || op.agentDown {
+	if !op.sameVersion || op.agentDown {
 		return false
 	}
-	ok, err := Intact(ctx, inst.Remote, inst.Dirs.Data, op.art)
-	return err == nil && ok && inst.RunsVersion(ctx, op.art.ID)
+	ok, err := Intact(ctx, op.inst.Remote, op.inst.Dirs.Data, op.art)
+	return err == nil && ok
 }
 
 // placeVersion runs the steps "idle", "upload" and "verify". Afterwards the version directory is complete.
@@ -101,8 +111,10 @@ func (op *updater) placeVersion(ctx context.Context) error {
 	}
 	// Exclude the new version from automatic updates until it has completed a check. If this process dies before
 	// then, automatic updates will not retry the version.
-	if err := op.hold(ctx, op.art.ID); err != nil {
-		return err
+	if !op.sameVersion {
+		if err := op.hold(ctx, op.art.ID); err != nil {
+			return err
+		}
 	}
 	if err := op.progress.Step(ctx, "verify", op.verify); err != nil {
 		op.inst.SetSkipped(ctx, op.inst.Found.Skipped)
@@ -130,7 +142,10 @@ func (op *updater) verify(ctx context.Context) (bool, string, error) {
 func (op *updater) switchVersion(ctx context.Context) error {
 	inst := op.inst
 	change := VersionChange{Progress: op.progress, Inst: inst, From: inst.Found.Current, To: op.art.ID, AgentDown: op.agentDown}
-	if change.From == change.To { // an interrupted update has already pointed "current" at the new version
+	switch {
+	case op.sameVersion:
+		change.From = ""
+	case change.From == change.To: // an interrupted update has already pointed "current" at the new version
 		change.From = inst.Found.previous
 	}
 	if op.agentDown { // a trial needs a running agentd, so the version becomes current at once

@@ -5,12 +5,15 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/install/artifact"
 	"fleet.example/fleet/core/install/crashguard"
+	"fleet.example/fleet/core/install/servicestate"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/system/agentpath"
 	"fleet.example/fleet/core/system/hostshell"
@@ -74,5 +77,35 @@ func TestOnlyVersionThatPassedItsTrialLeavesWarning(t *testing.T) { // R4
 				t.Errorf("passes=%v: the record of the return is %+v", passes, got)
 			}
 		})
+	}
+}
+
+func TestOverwriteHintFollowsOnlyFailedStart(t *testing.T) {
+	for _, c := range []struct {
+		failedStep, onDisk string
+		suggests           bool
+	}{
+		{"upload", "edited", false},
+		{"verify", "edited", false},
+		{stepRestart, "edited", true},
+		{stepFirstCheck, "edited", true},
+		{stepRestart, "written", false},
+	} {
+		env := &Setup{Report: func(wire.Step) {}, Notice: func(string, ...any) {}, Verbosef: t.Logf}
+		inst := withTwoVersions(t, env)
+		inst.Conn = toAgent{Connection: inst.Conn, agent: unchecked{}} // it never responds
+		file := filepath.Join(inst.Dirs.Data, "unit")
+		state := servicestate.State{Written: []servicestate.Written{servicestate.Of(file, []byte("written"))}}
+		if err := errors.Join(os.WriteFile(file, []byte(c.onDisk), 0o600), inst.writeServiceState(t.Context(), state)); err != nil {
+			t.Fatal(err)
+		}
+		p := env.NewProgress("")
+		failure := p.Require(t.Context(), c.failedStep, func(context.Context) error {
+			return fault.New(fault.Failure, fault.CodeFailure, "failed").WithHint("the real remedy")
+		})
+		hint := fault.Of(inst.SuggestOverwrite(t.Context(), p, failure)).Hint
+		if !strings.HasPrefix(hint, "the real remedy") || strings.Contains(hint, "--overwrite-service-files") != c.suggests {
+			t.Errorf("%+v: got the hint %q", c, hint)
+		}
 	}
 }
