@@ -171,7 +171,7 @@ func (a *Agent) fileBlockers() (out []wire.Blocker) {
 		damaged = slices.Delete(damaged, i, i+1)
 		out = append(out, wire.Blocker{Code: "artifact_signers_damaged", Severity: wire.SeverityWarn,
 			Detail: "the artifact-signers file is damaged or missing, so the machine may reject updates from a bundle",
-			Remedy: "run fleet install HOST; without SSH, run the bundle on the machine again"})
+			Remedy: "run fleet install HOST; without SSH, create a bundle with fleet artifact bundle, and run it on the machine"})
 	}
 	if len(damaged) > 0 {
 		out = append(out, wire.Blocker{Code: "signers_damaged", Severity: wire.SeverityBlock,

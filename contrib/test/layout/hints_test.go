@@ -85,6 +85,17 @@ func TestHintsHaveNoUnfilledWords(t *testing.T) {
 	})
 }
 
+// A machine that joined with the script from fleet admit never had a bundle, and that script works only once.
+func TestHintsSayWhereBundleComesFrom(t *testing.T) {
+	assumesBundle := regexp.MustCompile(`sh fleet-join\.sh|run the bundle (again|as|on)\b`)
+	eachSourceNode(t, func(path string, n ast.Node) {
+		literal, is := n.(*ast.BasicLit)
+		if is && assumesBundle.MatchString(literal.Value) && !strings.Contains(literal.Value, "fleet artifact bundle") {
+			t.Errorf("%s: name fleet artifact bundle as the way to get the file: %s", path, literal.Value)
+		}
+	})
+}
+
 func TestSSHHintsNameNoFlagThatCommandsLack(t *testing.T) {
 	eachSourceNode(t, func(path string, n ast.Node) {
 		if literal, is := n.(*ast.BasicLit); is && strings.HasPrefix(path, "core/ssh/") && strings.Contains(literal.Value, "with -i") {

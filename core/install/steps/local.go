@@ -85,7 +85,7 @@ func (l Local) newProgress() *Progress {
 // localHints maps error codes to hints for local runs, where the usual SSH-based advice does not apply.
 var localHints = map[string]string{
 	wire.CodeDeferred: "try again later; if you run this as an order, submit it with --alone so that it waits until nothing else is running",
-	wire.CodeRevoked:  "to admit the machine again, run the bundle as a shell script, such as sh fleet-join.sh",
+	wire.CodeRevoked:  "to admit the machine again, create a join script with fleet admit on a workstation, and run it on the machine",
 	"work_left":       "to uninstall anyway, use --accept-lost-work",
 }
 
@@ -146,7 +146,7 @@ func (inst *Installation) prepareSwitch(ctx context.Context) (*wire.AgentStatus,
 			WithHint("%s", inst.AgentdCommand("start"))
 	case inst.Record == nil:
 		return nil, fault.New(fault.Refused, "no_service", "the installation is incomplete: no service is registered").
-			WithHint("to finish the installation, run the bundle as a shell script, such as sh fleet-join.sh")
+			WithHint("to finish the installation, create a bundle with fleet artifact bundle, and run it on the machine with sh")
 	}
 	st, err := inst.Status(ctx)
 	if err != nil {
