@@ -33,6 +33,8 @@ func (x *standInTest) Close() error { return nil }
 func (x *standInTest) expect(when, want string) {
 	x.t.Helper()
 	synctest.Wait()
+	x.recording.Lock()
+	defer x.recording.Unlock()
 	if got := x.received.String(); got != want {
 		x.t.Errorf("%s: the program received %q, want %q", when, got, want)
 	}
