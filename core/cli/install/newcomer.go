@@ -55,7 +55,7 @@ func newcomerFor(ctx context.Context, plane keyring.Admitter, name string, label
 		return newcomer{name: name, labels: labels}, cmp.Or(checkNaming(name, labels), plane.Plane.Entries().CheckNameIsFree("", name))
 	case !replace && taken[0].Admission != nil:
 		return newcomer{}, fault.New(fault.Refused, localstate.CodeNameTaken, "%s", taken[0]).
-			WithHint("its admission is unused; if the file is lost, revoke it with fleet delete %s, or use --replace", command.Quote(taken[0].ID))
+			WithHint("its admission is unused; if the file is lost, revoke it with fleet delete %s, and run this command again", command.Quote(taken[0].ID))
 	case !replace:
 		return newcomer{}, fault.New(fault.Refused, localstate.CodeNameTaken, "%s", taken[0]).WithHint("choose another name, or use --replace for new hardware")
 	case len(taken) > 1:
@@ -68,6 +68,9 @@ func newcomerFor(ctx context.Context, plane keyring.Admitter, name string, label
 	case taken[0].Admission != nil && len(setAside(ctx, plane, name)) > 0: // the labels are still with the machine before it
 		return newcomer{}, fault.New(fault.Refused, localstate.CodeNameTaken, "an interrupted replacement left an unused admission named %s", name).
 			WithHint("revoke it, then run this command again: fleet delete %s", command.Quote(taken[0].ID))
+	}
+	if taken[0].Admission != nil && !taken[0].Admission.Expired {
+		plane.Call.Notef("warning: the unused admission of the old %s stays valid; to revoke it: fleet delete %s", name, command.Quote(taken[0].ID))
 	}
 	inherited, err := inheritedLabels(plane.Plane, taken[0].Machine, name, plane.Call.Notef)
 	if err != nil {
