@@ -108,7 +108,7 @@ func readPresence(ctx context.Context, c *factory.Call, machines []*lookup.Machi
 	presence := map[string]string{}
 	if len(machines) > maxFew {
 		_, err = client.EachMachine(within, wire.MachineFilter{}, func(row wire.Machine, _ int) error {
-			presence[row.ID] = row.Presence
+			presence[row.ID] = presenceOf(row)
 			return nil
 		})
 	} else {
@@ -117,13 +117,21 @@ func readPresence(ctx context.Context, c *factory.Call, machines []*lookup.Machi
 			if row, err = client.Machine(within, machine.ID); err != nil {
 				break
 			}
-			presence[machine.ID] = row.Presence
+			presence[machine.ID] = presenceOf(row)
 		}
 	}
 	if within.Err() != nil { // a slow plane may still accept orders
 		return presence, nil
 	}
 	return presence, err
+}
+
+// presenceOf returns wire.LifecycleStopped for an agent that announced its stop, although it counts as present for a while.
+func presenceOf(row wire.Machine) string {
+	if row.Lifecycle.State == wire.LifecycleStopped {
+		return wire.LifecycleStopped
+	}
+	return row.Presence
 }
 
 // consent is what a command needs before it opens new relays for a selection.

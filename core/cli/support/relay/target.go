@@ -202,7 +202,8 @@ func (t *target) watchOrder(ctx context.Context, first bool) error {
 	if planeErr != nil {
 		return errWithoutPlane(t.machine, planeErr)
 	}
-	return fault.New(fault.Unreachable, wire.CodeNotAtDepot, "%s did not connect to the depot within a minute", t.machine.Label())
+	return fault.New(fault.Unreachable, wire.CodeNotAtDepot, "%s did not connect to the depot within a minute", t.machine.Label()).
+		WithHint("to see whether it still checks in: fleet show %s", command.Quote(t.machine.Label()))
 }
 
 // askPlane reads the relay's order. It connects each time, because the person may have logged in meanwhile.
