@@ -27,6 +27,7 @@ var guesses = map[string]remedy.Step{
 	"mute":             remedy.Accept("to report a machine only after 30 days offline", "label", "MACHINE", "fleet.silence=30d").WithPlaceholder(),
 	"unmute":           remedy.Fix("to report a machine as soon as it goes offline", "label", "MACHINE", "fleet.silence-").WithPlaceholder(),
 	"deploy":           remedy.Fix("to deploy a version", "run", "MACHINE", "--release", "NAME=VERSION", "--script", "FILE").WithPlaceholder(),
+	"rsync":            remedy.Look("to use rsync through fleet, see", "help", "rsh"),
 	"cancel":           remedy.Fix("to cancel the waiting orders of a rollout", "order", "cancel", "ID").WithPlaceholder(),
 	"inventory":        remedy.Look("to print an inventory for Ansible", "ls", "-o", "ansible"),
 	"release rollback": remedy.Look("to roll a release back, see", "help", "release", "back"),

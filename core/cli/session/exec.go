@@ -91,7 +91,7 @@ run.`,
 				command.Duration(&opts.timeout, "timeout", 0, "stop the command after `D`; 0 means no limit"),
 			},
 			command.Flags{
-				command.Bool(&opts.detach, "detach", "print the session ID and do not wait"),
+				command.Bool(&opts.detach, "detach", "print the session ID and do not wait").Unlisted("d"),
 				opts.name.flag("name the session `NAME`; fails if you have a running session with that name"),
 				opts.detachKey.Flag(),
 				command.String(&opts.rejoin, quick.RejoinFlag, "", "reattach at `SESSION@OFFSET` to a session that this command has already started").Hidden(),
