@@ -49,7 +49,7 @@ func Find(dirs []string, goos, goarch string, signers Signers) (*Artifact, error
 		return a, err
 	}
 	return nil, fault.New(fault.Failure, "no_artifact", "no artifact for %s/%s in %s", goos, goarch, strings.Join(dirs, ", ")).
-		WithHint("go install omits the artifacts; run make install in fleet's source directory, or set FLEET_ARTIFACT_DIR to their directory")
+		WithHint("go install builds no artifacts, and make demo only this platform's; run make install in fleet's source directory, or set FLEET_ARTIFACT_DIR to their directory")
 }
 
 // FindServer is like Find, for the programs of a server.
