@@ -10,8 +10,8 @@ import (
 func TestSELinuxProblemsAreNamed(t *testing.T) {
 	const free, program, unlabeled = "unconfined_u:unconfined_r:unconfined_t:s0", "system_u:object_r:bin_t:s0", "system_u:object_r:unlabeled_t:s0"
 	for _, c := range []struct{ login, env, scope, status, words string }{
-		{free, program, "system", wire.StepOK, "not been tested"},
-		{free, unlabeled, "user", wire.StepOK, "not been tested"},
+		{free, program, "system", wire.StepOK, "unconfined"},
+		{free, unlabeled, "user", wire.StepOK, "unconfined"},
 		{free, unlabeled, "system", wire.StepWarn, "unlabeled_t"},
 		{"staff_u:staff_r:staff_t:s0", program, "system", wire.StepWarn, "confines the account as staff_u"},
 	} {
