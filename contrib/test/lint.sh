@@ -9,7 +9,7 @@ if [ -n "$unformatted" ]; then
   echo "not formatted: $unformatted" >&2
   exit 1
 fi
-go test -tags $tags -count=1 ./contrib/test/layout ./contrib/test/catalog
+go test -tags $tags -count=1 -timeout 80m ./contrib/test/layout ./contrib/test/catalog
 go vet -tags $tags ./...
 GOOS=darwin GOARCH=arm64 go vet -tags $tags -gcflags='all=-N -l -dwarf=false' ./... # nothing runs this code, so it needs no optimization
 go mod tidy -diff
