@@ -11,7 +11,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"strings"
+	"regexp"
 	"testing"
 	"time"
 
@@ -90,7 +90,7 @@ func testReleasedDepotKeepsShelfAndInvitation(t *testing.T, release Release) {
 	first, _ := bufio.NewReader(out).ReadString('\n')
 	old.Process.Signal(os.Interrupt)
 	old.Wait()
-	if !strings.Contains(first, "The depot listens") {
+	if !regexp.MustCompile(`^The depot (listens|is listening) on `).MatchString(first) {
 		t.Fatalf("the released depotd does not start: %q", first)
 	}
 
