@@ -162,6 +162,15 @@ func (s *server) sendTestMessage(ctx context.Context, account *syscall.Credentia
 	if err != nil {
 		return err
 	}
+	oldSettings, err := readFile(notifySettings)
+	if err != nil {
+		return err
+	}
+	// The new settings replace that file, so its variables must not affect the test.
+	kept := slices.DeleteFunc(options.environment(), func(variable string) bool {
+		name, _, _ := strings.Cut(variable, "=")
+		return strings.Contains(oldSettings, "\n"+name+"=")
+	})
 	if err := s.putNetrc(ctx, account, netrc); err != nil {
 		return err
 	}
@@ -177,7 +186,7 @@ func (s *server) sendTestMessage(ctx context.Context, account *syscall.Credentia
 	cmd := commandAs(ctx, account, program)
 	cmd.Stdin = strings.NewReader(string(input) + "\n")
 	cmd.Env = []string{"PATH=/usr/local/bin:/usr/bin:/bin", "FLEET_EVENT=" + doc.Event, "FLEET_SUMMARY=" + doc.Summary}
-	cmd.Env = slices.Concat(cmd.Env, options.environment(), s.Notify.variables(netrc))
+	cmd.Env = slices.Concat(cmd.Env, kept, s.Notify.variables(netrc))
 	_, err = output(cmd)
 	return err
 }
