@@ -137,14 +137,14 @@ GOTEST      = $(GO) tool -modfile=.ci/tools.mod gotestsum --format-hide-empty-pk
 INTEGRATION = -tags $(TAGS),integration -count=1 -timeout 80m
 
 test: artifact-$(NATIVE) ## run the fast suite and a smoke test of the real programs; RACE=1 adds the race detector
-	$(if $(RACE),CGO_ENABLED=1) $(GOTEST) $(if $(RACE),-race) ./...
+	$(if $(RACE),CGO_ENABLED=1) $(GOTEST) $(if $(RACE),-race) $(or $(PACKAGES),./...)
 	$(GOTEST) $(INTEGRATION) -run '^TestSmoke' ./core/cli/clitest ./contrib/demo
 	@$(if $(filter linux-%,$(NATIVE)),,contrib/test/linuxonly.sh)
 
 # The packages that wait longest start first.
 test-all: artifact-$(NATIVE) ## install the test tools, and run the fast and the integration suite
 	contrib/setup.sh test
-	$(GOTEST) $(INTEGRATION) ./contrib/test/e2e ./contrib/test/moving ./agentd/e2e ./...
+	$(GOTEST) $(INTEGRATION) $(TESTFLAGS) ./contrib/test/e2e ./contrib/test/moving ./agentd/e2e ./...
 
 test-releases: artifacts ## make test-all with every release, every platform and the linters of packages
 	FLEET_RELEASES=all $(MAKE) --no-print-directory test-all
