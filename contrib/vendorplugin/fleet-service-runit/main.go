@@ -65,7 +65,8 @@ func (runit) Start(ctx context.Context, h sdk.Host, s sdk.Spec) error {
 }
 
 func (runit) Restart(ctx context.Context, h sdk.Host, s sdk.Spec) error {
-	return sh(ctx, h, s, supervised+`sv -w 20 force-stop "$1"; sv up "$1"`)
+	// After a crash, runsv notices the stop a second late. Until then, sv up sends nothing, but sv restart does.
+	return sh(ctx, h, s, supervised+`sv -w 20 force-stop "$1"; sv -w 1 restart "$1" || sv up "$1"`)
 }
 
 func (runit) Stop(ctx context.Context, h sdk.Host, s sdk.Spec) error {
