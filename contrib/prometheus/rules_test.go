@@ -49,6 +49,7 @@ func TestRulesPassPromtool(t *testing.T) {
 }
 
 func TestRulesFireWithBucketLabelsOfPrometheus3(t *testing.T) {
+	tier.BeforeRelease(t)
 	tier.Slow(t)
 	t.Parallel()
 	tool := promtool(t)

@@ -10,6 +10,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"fleet.example/fleet/contrib/test/tier"
 	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/protocol/wire"
 )
@@ -19,6 +20,7 @@ import (
 // all present the whole time. Then it moves them again while the plane is killed several
 // times.
 func TestMoveManyMachinesToMTLSAndBack(t *testing.T) { // R9, R20, R27
+	tier.BeforeRelease(t)
 	ctx := t.Context()
 	dir := t.TempDir()
 	binary, err := Build(ctx, dir, "planed")

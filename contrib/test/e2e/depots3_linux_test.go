@@ -23,6 +23,7 @@ import (
 	"github.com/minio/minio-go/v7"
 	"github.com/minio/minio-go/v7/pkg/credentials"
 
+	"fleet.example/fleet/contrib/test/tier"
 	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/depot/s3"
 	"fleet.example/fleet/core/depot/shelftest"
@@ -234,6 +235,7 @@ func TestDepotInBucketThatRefusesPost(t *testing.T) { // R39
 }
 
 func TestGuideWithoutSSHWorksWithS3(t *testing.T) { // R4, R39
+	tier.BeforeRelease(t)
 	t.Parallel()
 	w := newWorldWithBucket(t)
 	w.followsGuideWithoutSSH(w.dir + "/s3")

@@ -13,6 +13,7 @@ import (
 	"testing"
 
 	"fleet.example/fleet/contrib/test/lab"
+	"fleet.example/fleet/contrib/test/tier"
 	"fleet.example/fleet/core/protocol/wire"
 )
 
@@ -79,6 +80,7 @@ func TestInstallScriptsOnImitatedMac(t *testing.T) {
 
 // TestDemoOnImitatedMac runs the script of make demo as a Mac would, with the launchd plugin and the stand-ins.
 func TestDemoOnImitatedMac(t *testing.T) {
+	tier.BeforeRelease(t)
 	if runtime.GOARCH != "amd64" {
 		t.Skip("an artifact for darwin/arm64 can only contain Mach-O programs")
 	}

@@ -267,6 +267,7 @@ rm -r /opt/fleet /usr/libexec/fleet`, artifacts))
 }
 
 func TestInstallFromSourceUpgradeAndRemove(t *testing.T) {
+	tier.BeforeRelease(t)
 	t.Parallel()
 	s := newStation(t)
 	destination := "DESTDIR=" + s.h.Root()

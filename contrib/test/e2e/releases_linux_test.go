@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"fleet.example/fleet/contrib/test/lab"
+	"fleet.example/fleet/contrib/test/tier"
 	"fleet.example/fleet/core/system/rmtree"
 	"fleet.example/fleet/core/workstation/release/planner"
 )
@@ -25,6 +26,7 @@ func TestReleasesGuideWorks(t *testing.T) { // R51, R53
 }
 
 func TestReleasesGuideWorksWithBucket(t *testing.T) { // R51, R53
+	tier.BeforeRelease(t)
 	t.Parallel()
 	w := newWorldWithBucket(t)
 	w.followsReleasesGuide(w.dir + "/s3")
