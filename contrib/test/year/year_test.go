@@ -22,6 +22,7 @@ import (
 	"testing/synctest"
 
 	"fleet.example/fleet/contrib/test/programs"
+	"fleet.example/fleet/contrib/test/tier"
 )
 
 var (
@@ -71,6 +72,7 @@ func TestYear(t *testing.T) {
 
 // Some faults need a long history, so these years have all events. Each gets a process of its own, so that they run in parallel.
 func TestFullYears(t *testing.T) {
+	tier.BeforeRelease(t)
 	program, err := os.Executable()
 	if err != nil {
 		t.Fatal(err)
