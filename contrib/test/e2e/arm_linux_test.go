@@ -19,6 +19,7 @@ func TestArm64UnderEmulation(t *testing.T) { // R3
 }
 
 func TestArmUnderEmulation(t *testing.T) { // R3
+	tier.BeforeRelease(t)
 	t.Parallel()
 	testUnderEmulation(t, "arm", "qemu-arm", "armv7l")
 }
