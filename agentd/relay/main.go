@@ -99,7 +99,7 @@ func (h *host) dial(ctx context.Context, name string) (net.Conn, error) {
 	return socket.DialPrivate(ctx, filepath.Join(h.plan.Runtime, name))
 }
 
-// objection lets the relay go on if the signers cannot be read, because it may be the only way to repair them.
+// objection lets the relay continue if the signers cannot be read, because it may be the only way to repair them.
 func (h *host) objection() *ending {
 	keys, err := signers.List(h.plan.Data)
 	if signer, found := signerfile.Find(keys, h.plan.Signer); err == nil && (!found || signer.Kind() != wire.SignerFull) {

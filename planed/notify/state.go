@@ -69,7 +69,9 @@ func (n *Notifier) load(ctx context.Context) error {
 		return err
 	}
 	n.stuckRead = time.Time{}
-	n.state, n.waiting, n.changed = state{}, map[condition]*scheduled{}, n.Duty != nil && b == nil
+	n.state = state{}
+	n.waiting = map[condition]*scheduled{}
+	n.changed = n.Duty != nil && b == nil
 	if b == nil {
 		b, err = durable.ReadPrivate(n.File, maxState)
 	}

@@ -85,7 +85,10 @@ type Report struct {
 }
 
 func (r *Report) setVoided(v store.Voided) {
-	r.Sessions, r.Invitations, r.Enrollments, r.Orders = v.Sessions, v.Invitations, v.Enrollments, v.Orders
+	r.Sessions = v.Sessions
+	r.Invitations = v.Invitations
+	r.Enrollments = v.Enrollments
+	r.Orders = v.Orders
 }
 
 // Replayed describes the changes that were applied from the copy of the audit log.

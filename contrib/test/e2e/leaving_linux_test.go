@@ -59,7 +59,7 @@ func TestSessionCanBeLeftAndResumed(t *testing.T) { // R34, R50
 	run("detached queries", devBox.standsInForTerminal)
 	run("piped keys", devBox.takesPipedKeys)
 	run("blind keys", devBox.discardsBlindKeys)
-	b.renewsRelayAndLogin() // not a subtest, because its plane must go on
+	b.renewsRelayAndLogin() // not a subtest, because its plane must keep running
 
 	w.sh(b.h, "dana", "chmod 500 "+dataGlob+"/sessions") // a session then keeps only 4 MiB
 	run("gap", devBox.reportsGapToPipe)

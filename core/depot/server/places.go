@@ -26,7 +26,7 @@ const (
 	watchPlacesEvery = 5 * time.Second
 )
 
-// places has the relay places at which somebody is. The zero value is ready, and safe for concurrent use.
+// places holds the relay places that are in use. The zero value is ready, and safe for concurrent use.
 type places struct {
 	mu       sync.Mutex
 	byKey    map[placeKey]*place

@@ -16,7 +16,7 @@ import (
 //
 // The signature covers the order's ID, its digest and the exit code, so it is valid for no other command. The challenge
 // derives from the salt of a batch's member, which is fresh and travels only in the encrypted order. An HMAC with it
-// therefore shows the submitter that a key is the machine's, even against somebody who has the audience and key and the plane.
+// therefore shows the submitter that a key is the machine's, even if an attacker controls the plane and knows the AudienceKey.
 type Ticket struct {
 	Digest    string `json:"digest"`
 	Challenge string `json:"challenge,omitempty"` // empty if the order is no member of a batch
