@@ -111,7 +111,7 @@ func (opts *setupOptions) run(ctx context.Context, e *installenv.Env, c *factory
 		return err
 	}
 	result := setupDoc{Schema: schemaSetup, URL: s.record.URL, DepotURL: s.record.DepotURL, KeysDir: s.record.KeysDir}
-	next := "To add a machine: fleet install HOST --name NAME\nOr, if it is behind NAT: fleet admit NAME"
+	next := []string{"To add a machine: fleet install HOST --name NAME", "Or, if it is behind NAT: fleet admit NAME"}
 	if request.Name != "" {
 		var installed *wire.Install
 		opts.agent.document = func(doc *wire.Install) { installed = doc }
@@ -119,9 +119,12 @@ func (opts *setupOptions) run(ctx context.Context, e *installenv.Env, c *factory
 			return err
 		}
 		result.Machine = installed.Machine.ID
-		next = "To work there: " + command.Quote("fleet", "shell", installed.Machine.Name)
+		next = []string{"To work there: " + command.Quote("fleet", "shell", installed.Machine.Name)}
 	}
-	s.say("\nThe server is ready. Copy the keys in %s into a password manager: you cannot restore a backup without them.\n%s", result.KeysDir, next)
+	s.say("\nThe server is ready. Copy the keys in %s into a password manager: you cannot restore a backup without them.", result.KeysDir)
+	for _, line := range next {
+		s.say("%s", line)
+	}
 	return c.Show(result, nil, nil)
 }
 
