@@ -59,7 +59,7 @@ func TestRolloutGuideWorks(t *testing.T) {
 	}
 	system := *w
 	system.bin = "/bin"
-	once := strings.Join(commands(string(page)), "\n") + "\n"
+	once := strings.Join(commandBlocks(string(page)), "\n") + "\n"
 	r := system.run("sh", "-euc", "cd "+w.dir+"\n"+once+once)
 	if r.exit != 0 || !strings.Contains(r.out, "upgrade.sh") {
 		t.Fatalf(`run: got %+v, want exit 0 and r.out containing "upgrade.sh"`, r)
@@ -70,6 +70,7 @@ func TestRolloutGuideWorks(t *testing.T) {
 		}
 	}
 	w.patchesPair(h, string(page), names[0], names[1])
+	t.Run("daily guides", func(t *testing.T) { w.as(t).followsDailyGuides(h, names) })
 }
 
 // patchesPair runs the guide's script for database pairs. The machines are accounts of one host, so they do not reboot.

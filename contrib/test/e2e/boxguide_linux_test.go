@@ -64,6 +64,7 @@ mkdir -p .config/tool; echo '{"token":"t0ken"}' >.config/tool/auth.json`)
 	onLaptop(strings.TrimSuffix(first[1], " -A") + " 2>&1 | grep 'with -A'")
 	onLaptop(first[1] + " 2>said; grep 'created the branch fix from develop' said")
 	onLaptop("echo 'test -e lib/code && git branch --show-current >forgotten; exit' | " + first[2])
+	onLaptop(first[0] + "\n" + first[1]) // the second run must keep the file "forgotten"
 
 	r.typesOn(box, "dana", `mkdir -p .local/bin; ln -s /bin/cat .local/bin/tool; echo 'PATH=~/.local/bin:$PATH' >>.profile`)
 	onLaptop(`fleet exec box -w fix -- tool forgotten 2>&1 | tail -n 1 | sh | grep -x fix`)
@@ -91,8 +92,9 @@ fleet uninstall box 2>&1 | grep 'fleet workspace ls box '`)
 	onLaptop(admit)
 	r.carry("join-desk.sh", r.laptop, desk, "dana")
 	r.typesOn(desk, "dana", "sh "+join)
-	for range 2 {
-		r.types("box", "Use an editor over SSH", "desk\n")
+	r.types("box", "Use an editor over SSH", "desk\n")
+	if n := r.sh(r.laptop, "dana", "grep -cx 'Host desk' ~/.ssh/config") + r.sh(desk, "dana", "wc -l <~/.ssh/editor/keys"); n != "1\n1\n" {
+		t.Errorf("got %q host entries and keys after two runs, want one of each", strings.Fields(n))
 	}
 	if said := onLaptop("ssh desk true 2>&1 | cat"); strings.Contains(said, "interrupted") {
 		t.Errorf("the ProxyCommand is not silent: %s", said)

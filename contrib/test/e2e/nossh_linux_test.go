@@ -21,18 +21,6 @@ func (w *world) repacked(version string) signedBuild {
 	return w.otherArtifact(version, filepath.Join(w.dir, "agentd"))
 }
 
-// typesSection types the commands of the section of a page that has this heading, and returns their output.
-func (w *world) typesSection(page, heading string) string {
-	w.t.Helper()
-	system := *w
-	system.bin = "/bin"
-	r := system.run("sh", "-euc", "cd "+w.dir+"\n"+w.sectionCommands(page, heading))
-	if r.exit != 0 {
-		w.t.Fatalf("%s: run: got %s, want exit 0", heading, r)
-	}
-	return r.out + r.err
-}
-
 // followsGuideWithoutSSH types the commands of docs/guides/nossh.md. The caller has chosen a depot that keeps its
 // objects in depotDir.
 func (w *world) followsGuideWithoutSSH(depotDir string) {
@@ -57,7 +45,6 @@ func (w *world) followsGuideWithoutSSH(depotDir string) {
 	if out := w.typesSection(page, "Work on it"); !strings.Contains(out, "kiosk: published: Soup of the day: lentils\n") {
 		w.t.Errorf("the output of the script is missing: %s", out)
 	}
-	w.typesSection(page, "Work on it") // the recipe is safe to repeat
 	w.wantFile("reports/kiosk/report.txt", "5 /home/dana/site/menu.txt\n")
 	next := w.repacked("900.0.0")
 	w.with(next, func() { w.typesSection(page, "Keep it up to date") })

@@ -111,23 +111,29 @@ func (s *shops) build(version string, exit int) {
 	s.sys("sh", "-c", `cd "$0"; chmod +x till; mkdir -p build; mv till build/`, s.dir)
 }
 
-// types runs a section of the guide on one computer. Its last command must end with "exit". If a machine is away,
-// fleet returns 8, which counts as 0.
-func (s *shops) types(on *world, heading string, exit int) string {
+// types runs the scripts of sectionRuns on one computer, and returns their output. The last command of each must end
+// with "exit". If a machine is away, fleet returns 8, which counts as 0.
+func (s *shops) types(on *world, heading string, exit int) (said string) {
 	s.t.Helper()
-	typed := s.sectionCommands(s.page, heading)
-	if exit == 0 { // a good version must not fail because the computer is busy, and needs no soak
-		typed = strings.ReplaceAll(typed, "--within 30s", "--soak 0 --within "+longTimeout)
-	}
 	const tolerant = `fleet() { command fleet "$@" || { code=$?; [ $code = 8 ] || return $code; }; }` + "\n"
 	system := *on
 	system.bin = "/bin"
-	r := system.run("sh", "-euc", "cd "+s.dir+"\n"+openPipe+tolerant+typed)
-	if r.exit != exit {
-		s.t.Fatalf("%s: want exit %d: %s", heading, exit, r)
+	runs := s.sectionRuns(s.page, heading)
+	if exit != 0 { // publishing a failed version again is a new attempt to install it
+		runs = runs[:1]
 	}
-	s.t.Logf("%s:\n%s%s", heading, r.out, r.err)
-	return r.out + r.err
+	for i, typed := range runs {
+		if exit == 0 { // a good version must not fail because the computer is busy, and needs no soak
+			typed = strings.ReplaceAll(typed, "--within 30s", "--soak 0 --within "+longTimeout)
+		}
+		r := system.run("sh", "-euc", "cd "+s.dir+"\n"+openPipe+tolerant+typed)
+		if r.exit != exit {
+			s.t.Fatalf("%s, run %d: want exit %d: %s", heading, i+1, exit, r)
+		}
+		s.t.Logf("%s, run %d:\n%s%s", heading, i+1, r.out, r.err)
+		said += r.out + r.err
+	}
+	return said
 }
 
 func (s *shops) till() planner.Summary {

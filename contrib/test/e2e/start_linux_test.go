@@ -13,41 +13,6 @@ import (
 	"fleet.example/fleet/contrib/test/lab"
 )
 
-// commands returns the lines that a reader of the page types: those in sh blocks, and those
-// after "$ " in console blocks.
-func commands(page string) []string {
-	var lines []string
-	block := ""
-	for line := range strings.Lines(page) {
-		line = strings.TrimSuffix(line, "\n")
-		switch {
-		case strings.HasPrefix(line, "```"):
-			if block != "" {
-				block = ""
-			} else {
-				block = strings.TrimPrefix(line, "```") + " "
-			}
-		case block == "sh ":
-			lines = append(lines, line)
-		case block == "console " && strings.HasPrefix(line, "$ "):
-			lines = append(lines, line[2:])
-		}
-	}
-	return lines
-}
-
-// sectionCommands returns the commands of the section with this heading, as one script.
-func (w *world) sectionCommands(page, heading string) string {
-	w.t.Helper()
-	_, section, _ := strings.Cut(page, "\n## "+heading+"\n")
-	section, _, _ = strings.Cut(section, "\n## ")
-	typed := commands(section)
-	if len(typed) == 0 {
-		w.t.Fatalf("the page has no commands under %q", heading)
-	}
-	return strings.Join(typed, "\n")
-}
-
 // guideReader types the commands of the guides, each on its own fresh host, and with the default interval.
 type guideReader struct {
 	*world
@@ -72,7 +37,7 @@ func (r *guideReader) answer(printed, typed string) { r.answers = append(r.answe
 // script returns the commands of a section of a guide, with the answers.
 func (r *guideReader) script(guide, heading string) string {
 	r.t.Helper()
-	return strings.NewReplacer(r.answers...).Replace(r.sectionCommands(readMatching(r.t, "../../../docs/guides/"+guide+".md"), heading))
+	return strings.NewReplacer(r.answers...).Replace(r.sectionCommands(r.guide(guide), heading))
 }
 
 // typesOn runs a script in the account's home directory, or for root in dana's, and returns all output.
@@ -83,10 +48,20 @@ func (r *guideReader) typesOn(h *lab.Host, account, script string) string {
 	return said
 }
 
-// types runs a section on dana's laptop, and checks that its output has the wanted texts.
+// repeatsOn runs the scripts of sectionRuns with typesOn, each after the prelude, and returns the output of the first.
+func (r *guideReader) repeatsOn(h *lab.Host, account, prelude, guide, heading string) string {
+	r.t.Helper()
+	var said []string
+	for _, script := range r.sectionRuns(r.guide(guide), heading) {
+		said = append(said, r.typesOn(h, account, prelude+strings.NewReplacer(r.answers...).Replace(script)))
+	}
+	return said[0]
+}
+
+// types runs a section with repeatsOn on dana's laptop, and checks that its first output has the wanted texts.
 func (r *guideReader) types(guide, heading string, wanted ...string) string {
 	r.t.Helper()
-	said := r.typesOn(r.laptop, "dana", r.script(guide, heading))
+	said := r.repeatsOn(r.laptop, "dana", "", guide, heading)
 	for _, want := range wanted {
 		if !strings.Contains(said, want) {
 			r.t.Errorf("the output of %q lacks %q", heading, want)
@@ -123,7 +98,7 @@ func (r *guideReader) namedServer(debian13 bool, hosts map[string]*lab.Host) *la
 // logsIn sets up the server by hand, as in plane.md.
 func (r *guideReader) logsIn(hosts map[string]*lab.Host) {
 	server := r.namedServer(false, hosts)
-	r.typesOn(server, "root", r.script("plane", "Install as a service"))
+	r.repeatsOn(server, "root", "", "plane", "Install as a service")
 	r.carry("fleet.invite", server, r.laptop, "dana")
 	r.types("plane", "Log in with the invitation")
 }
@@ -147,7 +122,7 @@ func TestStartPageWorks(t *testing.T) {
 	r.allowSudo(server)
 	r.answer("dana@box.example.net", "dana@box.example.net --fingerprint "+r.fingerprint(box))
 	r.answer("fleet setup", "fleet setup --yes --fingerprint "+r.fingerprint(server))
-	r.types("start", "1. Set up the server", "logged in to https://fleet.example.org as dana")
+	r.types("start", "1. Set up the server", "logged in to https://fleet.example.org as dana", "\nOr, if it is behind NAT")
 	r.sh(server, "root", "test ! -e /usr/local/bin/planed")
 	r.types("start", "3. Add a machine")
 	r.types("start", "4. Run a command", "Linux")

@@ -46,7 +46,7 @@ func TestServersGuideWorks(t *testing.T) {
 	r.types("servers", "Install from an inventory")
 	r.types("servers", "Add a colleague")
 	r.carry("mo.invite", r.laptop, r.laptop, "mo")
-	if said := r.typesOn(r.laptop, "mo", r.script("servers", "Join as the colleague")); !strings.Contains(said, "uid=0") {
+	if said := r.repeatsOn(r.laptop, "mo", "", "servers", "Join as the colleague"); !strings.Contains(said, "uid=0") {
 		t.Error("the colleague is not root")
 	}
 	r.types("servers", "Ask all servers a question", "openssl", " mo ")
@@ -82,7 +82,7 @@ func TestDevicesGuideWorks(t *testing.T) {
 
 	r.types("devices", "Write the file for the image")
 	r.carry("fleet-join.sh", r.laptop, image, "dana")
-	r.typesOn(image, "root", r.script("devices", "Put it into the image"))
+	r.repeatsOn(image, "root", "", "devices", "Put it into the image")
 	for i, h := range kiosks {
 		const flash = `cd "$0" && cp -a --parents var/lib/fleet-join etc/systemd/system/fleet-join.service \
 			etc/systemd/system/multi-user.target.wants/fleet-join.service "$1" && echo "$2" >"$1/etc/serial"`
@@ -108,7 +108,7 @@ func TestDevicesGuideWorks(t *testing.T) {
 	r.types("devices", "Deploy a release", "3 ok")
 	r.types("devices", "Give CI a key")
 	r.typesOn(r.laptop, "dana", "echo Welcome back >build/index.html")
-	if said := r.typesOn(r.laptop, "dana", openPipe+r.script("devices", "Deploy from CI")); !strings.Contains(said, "3 ok") {
+	if said := r.repeatsOn(r.laptop, "dana", openPipe, "devices", "Deploy from CI"); !strings.Contains(said, "3 ok") {
 		t.Error("the job did not deploy to three kiosks")
 	}
 	for _, h := range kiosks {

@@ -119,7 +119,8 @@ func (s passwordServers) playbookRunsUnchanged() {
 	defer s.sh(s.web, "root", "rm /etc/sudoers.d/pipelining")
 	s.saveScript("site.yml", "- hosts: web\n  remote_user: mo\n  become: true\n  gather_facts: false\n  tasks:\n  - copy: content=played dest=/etc/played\n")
 	recipe := regexp.MustCompile("(?s)```sh\n([^`]*ansible-playbook[^`]*)```").FindStringSubmatch(readMatching(s.t, "../../../docs/guides/*.md"))
-	s.withAskpass(sudoPassword).inShell().must("sh", "-ec", "cd "+s.dir+"\n"+strings.TrimSpace(recipe[1])+" -e ansible_user=root")
+	once := strings.TrimSpace(recipe[1]) + " -e ansible_user=root\n"
+	s.withAskpass(sudoPassword).inShell().must("sh", "-ec", "cd "+s.dir+"\n"+once+once)
 	s.sh(s.web, "root", "grep -q played /etc/played")
 	if prompts := s.readFile("prompts"); strings.Count(prompts, "sudo password") != 1 {
 		s.t.Errorf("want one prompt for the playbook:\n%s", prompts)

@@ -33,10 +33,10 @@ func (c customer) types(account, script string) {
 	c.t.Log(c.sh(c.office, account, customerShell+script))
 }
 
-// section returns the commands of a section of the guide, with flags in place of a reader's answers.
+// section returns the scripts of sectionRuns as one, with flags in place of a reader's answers.
 func (c customer) section(heading string) string {
 	answers := strings.NewReplacer("fleet install", "fleet install --fingerprint "+c.fingerprint(c.site), "sudo apt", "# sudo apt")
-	return answers.Replace(c.sectionCommands(c.guide, heading)) + "\n"
+	return answers.Replace(strings.Join(c.sectionRuns(c.guide, heading), "\n")) + "\n"
 }
 
 func newCustomer(t *testing.T) customer {
@@ -193,6 +193,8 @@ exits 9 fleet install finn@box.example.net --token-file job.token; grep 'fleet h
 fleet artifact trust /opt/artifact-key.pub
 export FLEET_STRICT=1
 fleet login --ca-pin $(cat /opt/pin)`+script)
+	_, repeated, _ := strings.Cut(script, "# once\n")
+	c.types("script", "export FLEET_STRICT=1\n"+repeated)
 	c.types("root", "dpkg -i dist/fleet_*.deb")
 	c.types("script", `exits 0 fleet install --hosts hosts.txt --dry-run; grep -F 900.0.0 said
 fleet install --hosts hosts.txt
