@@ -51,7 +51,7 @@ func RepairingUpdate(p *Progress, inst *Installation, art *artifact.Artifact) *u
 
 // Run installs the artifact. `changed` is true only if the machine has switched to it.
 func (op *updater) Run(ctx context.Context) (changed bool, err error) {
-	op.sameVersion = op.inst.Found.Current == op.art.ID && op.inst.RunsVersion(ctx, op.art.ID)
+	op.sameVersion = op.hasVersion(ctx)
 	if op.isDone(ctx) {
 		// The machine has the version that is wanted, so a return to it needs no more attention.
 		if err := op.inst.Remote.Remove(ctx, false, path.Join(op.inst.Dirs.Data, crashguard.ReturnLink)); err != nil {
@@ -86,6 +86,14 @@ func (op *updater) Run(ctx context.Context) (changed bool, err error) {
 	op.inst.SetSkipped(ctx, "")
 	op.inst.Prune(ctx)
 	return true, nil
+}
+
+// hasVersion reports whether the machine already uses the artifact's version. An interrupted repair leaves a version
+// both current and skipped. That version has never checked in, so a failure must still lead back to the previous one.
+func (op *updater) hasVersion(ctx context.Context) bool {
+	found := op.inst.Found
+	unproven := op.agentDown && found.Skipped == op.art.ID
+	return found.Current == op.art.ID && !unproven && op.inst.RunsVersion(ctx, op.art.ID)
 }
 
 // isDone reports whether the artifact is current, intact and running.

@@ -14,6 +14,7 @@ import (
 	"fleet.example/fleet/core/install/artifact"
 	"fleet.example/fleet/core/install/crashguard"
 	"fleet.example/fleet/core/install/servicestate"
+	"fleet.example/fleet/core/plugin"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/system/agentpath"
 	"fleet.example/fleet/core/system/hostshell"
@@ -75,6 +76,32 @@ func TestOnlyVersionThatPassedItsTrialLeavesWarning(t *testing.T) { // R4
 			}
 			if got := crashguard.LastReturn(inst.Dirs.Data); (got != nil) != passes {
 				t.Errorf("passes=%v: the record of the return is %+v", passes, got)
+			}
+		})
+	}
+}
+
+func TestRepairReturnsOnlyFromUnprovenVersion(t *testing.T) { // R4
+	for _, c := range []struct{ name, skipped, want string }{
+		{"the repair was interrupted before", "new", "old"},
+		{"the version has worked", "", "new"},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			noManagers := func(_, _ string) plugin.Managers { return plugin.Managers{} } // so every restart fails
+			env := &Setup{Report: func(wire.Step) {}, Notice: func(string, ...any) {}, Verbosef: t.Logf, Managers: noManagers}
+			inst := withTwoVersions(t, env)
+			if err := inst.SetCurrent(t.Context(), "new"); err != nil {
+				t.Fatal(err)
+			}
+			inst.Found.Current, inst.Found.previous, inst.Found.Skipped = "new", "old", c.skipped
+			inst.Conn = toAgent{Connection: inst.Conn, agent: unchecked{data: inst.Dirs.Data}}
+			op := RepairingUpdate(env.NewProgress(""), inst, &artifact.Artifact{ID: "new"})
+			op.sameVersion = op.hasVersion(t.Context())
+			if op.switchVersion(t.Context()) == nil {
+				t.Fatalf("%s: want the repair to fail", c.name)
+			}
+			if got, _ := os.Readlink(filepath.Join(inst.Dirs.Data, agentpath.CurrentLink)); got != "versions/"+c.want {
+				t.Errorf("%s: the current version is %s, want %s", c.name, got, c.want)
 			}
 		})
 	}
