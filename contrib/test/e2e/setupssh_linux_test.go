@@ -55,7 +55,9 @@ func TestSetupOverSSHContinuesAfterEachStep(t *testing.T) {
 	w.sh(h, "root", "systemd-run --socket-property=ListenStream=443 true; chmod g+w /usr/local/bin")
 	w.sh(h, "root", "mount --bind /var /var && mount -o remount,bind,noexec /var") // as on a hardened host
 	w.fails(9, `"/usr/local/bin" on the host is writable by a non-root account`, setup()...)
-	w.sh(h, "root", "chmod g-w /usr/local/bin")
+	w.sh(h, "root", "install /bin/false /usr/bin/planed; install /bin/false /usr/bin/depotd") // with the package, nothing is uploaded
+	w.fails(9, "--url "+url+":8443", setup("--url", url)...)
+	w.sh(h, "root", "rm /usr/bin/planed /usr/bin/depotd; chmod g-w /usr/local/bin")
 	w.fails(9, "--url "+url+":8443", setup("--url", url)...)
 	w.fails(9, "because port 443 is taken", append([]string{"setup", "dana@" + h.Addr()}, login...)...)
 	w.answerSetup("no", h, login...).ends("nothing was changed")
