@@ -9,6 +9,7 @@
 package cgroup
 
 import (
+	"bytes"
 	"errors"
 	"io"
 	"os"
@@ -72,6 +73,19 @@ func Kill(dir string) error {
 	defer f.Close()
 	_, err = f.WriteString("1")
 	return err
+}
+
+// Tasks returns how many processes and threads are in a cgroup and below it.
+func Tasks(dir string) int {
+	threads, _ := os.ReadFile(filepath.Join(dir, "cgroup.threads")) // the kernel limits the size
+	n := bytes.Count(threads, []byte("\n"))
+	entries, _ := os.ReadDir(dir)
+	for _, e := range entries {
+		if e.IsDir() {
+			n += Tasks(filepath.Join(dir, e.Name()))
+		}
+	}
+	return n
 }
 
 // Remove removes a cgroup and those below it, unless one of them has a process.

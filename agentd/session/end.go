@@ -28,8 +28,8 @@ const watchEvery = 250 * time.Millisecond
 type Outcome struct {
 	State string // wire.SessionRunning, SessionExited, SessionGone or SessionUnclear
 	Exit  int    // the command's own exit code, if State is wire.SessionExited; it can be 0 after a cut-off
-	// CutOff is "", wire.OrderTimedOut, wire.OrderStopped, wire.OrderKilled or wire.OrderShutDown. It can be set while
-	// the session still runs. For an order with phases, it can also be a code such as wire.OrderUndone.
+	// CutOff is "", or a cause such as wire.OrderTimedOut. It can be set while the session still runs. For an order
+	// with phases, it can also be a code such as wire.OrderUndone.
 	CutOff string
 	// Survivors means that the job was cut off, but SIGKILL has not ended all its processes. The session runs until
 	// they are gone.

@@ -118,6 +118,7 @@ func stepMain(text string, argv []string) (exit int) {
 func (s Step) supervise(argv []string) Result {
 	caught := catchSignals()
 	adoptOrphans()
+	reserveThreads()
 	syscall.CloseOnExec(stopFD)
 	j, err := startJob(argv, s.Cgroup)
 	if err != nil {

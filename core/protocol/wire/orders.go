@@ -91,6 +91,8 @@ const (
 	OrderStopped  = "stopped"
 	OrderKilled   = "killed"   // a person ended the session with fleet kill
 	OrderShutDown = "shutdown" // the machine shut down
+	// OrderTaskLimit means that the command used up a limit on processes and threads, which the agent needs too.
+	OrderTaskLimit = "task_limit"
 )
 
 // OrderForgotten is the code of an interrupted order that its machine has reported as started, and no longer knows.

@@ -116,7 +116,8 @@ type Session struct {
 	Person string `json:"person,omitempty"`
 	// By is the person who has started the session. Older agents omit it.
 	By Actor `json:"by,omitzero"`
-	// CutOff says why the session's job was told to end: OrderTimedOut, OrderStopped, OrderKilled or OrderShutDown.
+	// CutOff says why the session's job was told to end: OrderTimedOut, OrderStopped, OrderKilled, OrderShutDown
+	// or OrderTaskLimit.
 	CutOff string `json:"cut_off,omitempty"`
 	// Survivors means that the session still runs, because SIGKILL has not ended all processes of its job.
 	Survivors bool `json:"survivors,omitempty"`
