@@ -9,7 +9,6 @@
 package cgroup
 
 import (
-	"bytes"
 	"errors"
 	"io"
 	"os"
@@ -20,6 +19,9 @@ import (
 
 // maxMembership is how many bytes of /proc/self/cgroup are read.
 const maxMembership = 64 << 10
+
+// mounts are the places where systemd mounts cgroup v2.
+var mounts = []string{"/sys/fs/cgroup", "/sys/fs/cgroup/unified"}
 
 // OfService returns the directory of this process's cgroup, if that is the cgroup of a systemd service.
 func OfService() (string, error) {
@@ -36,7 +38,7 @@ func OfService() (string, error) {
 	if path == "" {
 		return "", errors.New("the service is not in a cgroup v2 hierarchy")
 	}
-	for _, mount := range []string{"/sys/fs/cgroup", "/sys/fs/cgroup/unified"} {
+	for _, mount := range mounts {
 		dir := filepath.Join(mount, path)
 		if _, err := os.Stat(filepath.Join(dir, "cgroup.events")); err == nil { // only version 2 has this file
 			return dir, nil
@@ -47,9 +49,17 @@ func OfService() (string, error) {
 
 // servicePath returns the version 2 path in the text of /proc/PID/cgroup, or "" if it is not that of a service.
 func servicePath(membership string) string {
+	if path := pathIn(membership); strings.HasSuffix(path, ".service") {
+		return path
+	}
+	return ""
+}
+
+// pathIn returns the version 2 path in the text of /proc/PID/cgroup, or "".
+func pathIn(membership string) string {
 	for line := range strings.Lines(membership) {
 		path, found := strings.CutPrefix(strings.TrimSuffix(line, "\n"), "0::")
-		if found && filepath.IsAbs(path) && filepath.Clean(path) == path && strings.HasSuffix(path, ".service") {
+		if found && filepath.IsAbs(path) && filepath.Clean(path) == path {
 			return path
 		}
 	}
@@ -75,17 +85,29 @@ func Kill(dir string) error {
 	return err
 }
 
-// Tasks returns how many processes and threads are in a cgroup and below it.
-func Tasks(dir string) int {
-	threads, _ := os.ReadFile(filepath.Join(dir, "cgroup.threads")) // the kernel limits the size
-	n := bytes.Count(threads, []byte("\n"))
-	entries, _ := os.ReadDir(dir)
-	for _, e := range entries {
-		if e.IsDir() {
-			n += Tasks(filepath.Join(dir, e.Name()))
+// TasksBelow returns how many processes and threads are in each child of a cgroup, including the child's descendants.
+// It asks /proc, because cgroup.threads omits zombies, which count against every limit.
+func TasksBelow(parent string) map[string]int {
+	tasks := map[string]int{}
+	files, _ := filepath.Glob("/proc/[0-9]*/task/*/cgroup")
+	for _, file := range files {
+		membership, _ := os.ReadFile(file) // the kernel limits the size
+		if child := childOf(parent, string(membership)); child != "" {
+			tasks[child]++
 		}
 	}
-	return n
+	return tasks
+}
+
+// childOf returns the child of `parent` that contains a task, given the text of its /proc/PID/cgroup, or "".
+func childOf(parent, membership string) string {
+	for _, mount := range mounts {
+		if below, found := strings.CutPrefix(mount+pathIn(membership), parent+"/"); found {
+			child, _, _ := strings.Cut(below, "/")
+			return child
+		}
+	}
+	return ""
 }
 
 // Remove removes a cgroup and those below it, unless one of them has a process.

@@ -1,8 +1,6 @@
 package session
 
 import (
-	"os"
-	"path/filepath"
 	"time"
 
 	"fleet.example/fleet/agentd/cgroup"
@@ -15,37 +13,40 @@ import (
 // runawayGrace is long enough for a session host to end its own job first, which it does more gently.
 const runawayGrace = time.Minute
 
-// runaway is a session's cgroup that has been blamed for a task limit in every sweep since a time.
+// runaway is a session whose cgroup has been blamed for a task limit in every sweep since a time.
 type runaway struct {
 	session string
 	since   time.Time
 }
 
-// killRunaway kills the cgroup below `parent` that has used up `limit` for runawayGrace. See tasklimit.Reached.
-func (m *Manager) killRunaway(parent string, limit int, now time.Time) {
-	session := blamedCgroup(parent, limit)
-	switch known := m.runaway.Load(); {
-	case session == "":
-		m.runaway.Store(nil)
-	case known == nil || known.session != session:
-		m.runaway.Store(&runaway{session, now})
-	case now.Sub(known.since) >= runawayGrace:
-		if cgroup.Kill(filepath.Join(parent, session)) == nil {
-			m.Log.Warn("killed a session's processes because they used up the limit on processes and threads", "session", session, "limit", limit)
-		}
+// killRunaway kills the processes of a session that has used up a task limit for runawayGrace.
+func (m *Manager) killRunaway(now time.Time) {
+	session := m.blamedSession()
+	if m.isOverdue(session, now) && cgroup.Kill(m.cgroupOf(session)) == nil {
+		m.Log.Warn("killed a session's processes because they used up the limit on processes and threads", "session", session)
 	}
 }
 
-// blamedCgroup returns the name of the cgroup below `parent` that has used up `limit`, or "".
-func blamedCgroup(parent string, limit int) string {
-	if parent == "" || limit == 0 {
+// blamedSession returns the session whose cgroup has used up a task limit, or "".
+func (m *Manager) blamedSession() string {
+	limit := tasklimit.Reached()
+	if limit == 0 || m.cgroupParent() == "" {
 		return ""
 	}
-	entries, _ := os.ReadDir(parent)
-	for _, e := range entries {
-		if e.IsDir() && tasklimit.Blames(limit, cgroup.Tasks(filepath.Join(parent, e.Name()))) {
-			return e.Name()
+	for session, tasks := range cgroup.TasksBelow(m.cgroupParent()) {
+		if tasklimit.Blames(limit, tasks) {
+			return session
 		}
 	}
 	return ""
+}
+
+// isOverdue records which session is blamed now, if any, and reports whether it has been for runawayGrace.
+func (m *Manager) isOverdue(session string, now time.Time) bool {
+	known := m.runaway.Load()
+	if known == nil || known.session != session {
+		m.runaway.Store(&runaway{session, now})
+		return false
+	}
+	return session != "" && now.Sub(known.since) >= runawayGrace
 }

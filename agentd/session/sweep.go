@@ -12,7 +12,6 @@ import (
 	"golang.org/x/sys/unix"
 
 	"fleet.example/fleet/agentd/shim"
-	"fleet.example/fleet/agentd/tasklimit"
 	"fleet.example/fleet/core/system/rmtree"
 )
 
@@ -53,7 +52,7 @@ const (
 )
 
 func (m *Manager) sweep(now time.Time, free int64) {
-	m.killRunaway(m.cgroupParent(), tasklimit.Reached(), now)
+	m.killRunaway(now)
 	ids, err := m.ids()
 	if err != nil {
 		m.Log.Warn("cannot delete old sessions", "error", err)

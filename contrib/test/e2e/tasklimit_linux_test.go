@@ -3,11 +3,13 @@
 package e2e
 
 import (
+	"errors"
 	"fmt"
 	"strings"
 	"testing"
 
 	"fleet.example/fleet/contrib/test/lab"
+	"fleet.example/fleet/contrib/test/tier"
 	"fleet.example/fleet/core/protocol/wire"
 )
 
@@ -16,15 +18,20 @@ func forkForever(n int) string {
 	return fmt.Sprintf(`exec perl -e 'for (;;) { my $child = fork; defined $child or select undef, undef, undef, 0.05; exec "sleep", %d if $child eq "0" }'`, n)
 }
 
-// A lab host cannot enforce TasksMax, so the test uses the account's limit.
-func TestRunawayJobCannotBlockAgent(t *testing.T) { // R34
-	t.Parallel()
+// withTaskLimit returns a world whose machine "box" allows 400 tasks. A lab host cannot enforce TasksMax, so this is the
+// account's limit. The kernel counts an account's tasks across all lab hosts, so each test needs its own uid.
+func withTaskLimit(t *testing.T, uid int) (*world, *lab.Host) {
 	w := newWorld(t)
-	// The kernel counts an account's tasks across all lab hosts, so no other test may use this ID.
-	h := w.host(lab.HostSpec{Accounts: []lab.Account{{Name: "dana", UID: 2934}}})
+	h := w.host(lab.HostSpec{Accounts: []lab.Account{{Name: "dana", UID: uid}}})
 	w.allowSudo(h)
 	w.install(h, "dana", "box", "--scope", "system")
 	w.onService(h, serviceScopes[1], `mkdir -p $unit.d; printf '[Service]\nLimitNPROC=400\n' >$unit.d/zz.conf; ctl daemon-reload; ctl restart $name`)
+	return w, h
+}
+
+func TestRunawayJobCannotBlockAgent(t *testing.T) { // R34
+	t.Parallel()
+	w, h := withTaskLimit(t, 2934)
 	w.detach("box", "for i in $(seq 20); do sleep 1010 & done; wait")
 	w.waitForSleeps(h, 1010, 20)
 
@@ -52,4 +59,21 @@ func TestRunawayJobCannotBlockAgent(t *testing.T) { // R34
 	if n := w.sleeps(h, 1010); n != 20 {
 		t.Errorf("want the 20 workers of the other job, found %d", n)
 	}
+}
+
+func TestDaemonThatLeavesZombiesIsKilled(t *testing.T) { // R34
+	tier.BeforeRelease(t) // it waits for over a minute
+	t.Parallel()
+	w, h := withTaskLimit(t, 2935)
+	w.must("fleet", "exec", "box", "--", "sh", "-c",
+		`mkfifo go; setsid perl -e 'open F, "go"; while (defined($child = fork)) { $child or exit } sleep' >/dev/null 2>&1 &`)
+	w.sh(h, "dana", "echo >~/go")
+	w.poll("the agent's warning", func() error {
+		if log := w.sh(h, "root", "cat /var/lib/fleet-agent/dana/log/agentd.log"); !strings.Contains(log, "killed a session's processes") {
+			return errors.New(log)
+		}
+		return nil
+	})
+	w.nothing(h, "root", "pgrep -u dana perl")
+	w.must("fleet", "exec", "box", "--", "true")
 }
