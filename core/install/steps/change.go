@@ -90,11 +90,13 @@ func (c VersionChange) Undo(ctx context.Context, why error) error {
 			c.Inst.noteReturn(ctx, c.To, c.From)
 		}
 		// setCurrent may have pointed the "previous" symlink at the failed version. Restore its old target, so that a
-		// later rollback does not return to the failed version.
-		if previous := c.Inst.Found.previous; previous != c.From {
-			if err := c.Inst.setPrevious(ctx, previous); err != nil {
-				return false, "", err
-			}
+		// later rollback does not return to the failed version. If that target is now current, there is no previous version.
+		previous := c.Inst.Found.previous
+		if previous == c.From {
+			previous = ""
+		}
+		if err := c.Inst.setPrevious(ctx, previous); err != nil {
+			return false, "", err
 		}
 		c.restoreEdits(ctx)
 		if _, err := c.Inst.ApplyService(ctx, ServiceRequest{Version: c.From}, c.To); err != nil {

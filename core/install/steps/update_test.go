@@ -103,6 +103,9 @@ func TestRepairReturnsOnlyFromUnprovenVersion(t *testing.T) { // R4
 			if got, _ := os.Readlink(filepath.Join(inst.Dirs.Data, agentpath.CurrentLink)); got != "versions/"+c.want {
 				t.Errorf("%s: the current version is %s, want %s", c.name, got, c.want)
 			}
+			if got, _ := os.Readlink(filepath.Join(inst.Dirs.Data, agentpath.PreviousLink)); got == "versions/new" {
+				t.Errorf("%s: a later rollback would return to the failed version", c.name)
+			}
 		})
 	}
 }
