@@ -3,6 +3,7 @@ package install
 import (
 	"cmp"
 	"context"
+	"sync"
 	"time"
 
 	"fleet.example/fleet/core/cli/support/agentmaint"
@@ -17,6 +18,9 @@ import (
 // removedWithin is how long fleet waits for agents to stop after their order to uninstall has succeeded.
 const removedWithin = time.Minute
 
+// usuallyRemovedWithin is how long fleet waits before it says why.
+const usuallyRemovedWithin = 5 * time.Second
+
 func (u uninstall) AsOrder(wire.MachineAgent) (agentmaint.Order, error) {
 	if u.acceptLostWork {
 		return agentmaint.AgentdOrder("uninstall", "--accept-lost-work"), nil
@@ -30,6 +34,7 @@ func (u uninstall) AsOrder(wire.MachineAgent) (agentmaint.Order, error) {
 // reached again.
 func (uninstall) Finish(ctx context.Context, o *batch.Client, ordered []batch.Member) error {
 	end := time.Now().Add(removedWithin)
+	explainWait := sync.OnceFunc(func() { o.Progress.Notef("waiting up to a minute for the agents to confirm the uninstall") })
 	var left []string
 	var failure error
 	for _, m := range ordered {
@@ -40,7 +45,7 @@ func (uninstall) Finish(ctx context.Context, o *batch.Client, ordered []batch.Me
 		if err == nil && order.Failed() {
 			continue
 		}
-		if err != nil || order.State != wire.OrderDone || !awaitUninstall(ctx, o.Client, m.ID, end) {
+		if err != nil || order.State != wire.OrderDone || !awaitUninstall(ctx, o.Client, m.ID, end, explainWait) {
 			left = append(left, m.Label())
 			continue
 		}
@@ -63,12 +68,16 @@ func (uninstall) Finish(ctx context.Context, o *batch.Client, ordered []batch.Me
 	return failure
 }
 
-// awaitUninstall waits until the agent has stopped, and reports whether an uninstall was the reason.
-func awaitUninstall(ctx context.Context, client *planeclient.Client, id string, end time.Time) bool {
+// awaitUninstall waits until the agent has stopped, and reports whether an uninstall was the reason. It calls
+// explainWait() if that takes longer than usual.
+func awaitUninstall(ctx context.Context, client *planeclient.Client, id string, end time.Time, explainWait func()) bool {
 	for {
 		m, err := client.Machine(ctx, id)
 		if err == nil && m.Lifecycle.State == wire.LifecycleStopped {
 			return m.Lifecycle.Reason != nil && *m.Lifecycle.Reason == wire.ReasonUninstall
+		}
+		if waited := removedWithin - time.Until(end); waited > usuallyRemovedWithin {
+			explainWait()
 		}
 		if time.Now().After(end) || !backoff.Sleep(ctx, 500*time.Millisecond) {
 			return false

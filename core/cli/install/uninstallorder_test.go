@@ -14,9 +14,20 @@ import (
 )
 
 func TestShutdownIsNotTakenForUninstall(t *testing.T) {
-	for reason, want := range map[string]bool{wire.ReasonUninstall: true, wire.ReasonSignal: false, wire.ReasonPerson: false} {
+	for _, c := range []struct {
+		reason                 string // "" if the agent still runs
+		left                   time.Duration
+		uninstalled, explained bool
+	}{
+		{wire.ReasonUninstall, removedWithin, true, false},
+		{wire.ReasonSignal, removedWithin, false, false},
+		{wire.ReasonPerson, removedWithin, false, false},
+		{"", 0, false, true},
+	} {
 		m := clitest.Machines()[0]
-		m.Lifecycle.State, m.Lifecycle.Reason = wire.LifecycleStopped, &reason
+		if c.reason != "" {
+			m.Lifecycle.State, m.Lifecycle.Reason = wire.LifecycleStopped, &c.reason
+		}
 		plane := httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 			w.Header().Set("Content-Type", "application/json")
 			json.NewEncoder(w).Encode(m)
@@ -28,8 +39,10 @@ func TestShutdownIsNotTakenForUninstall(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer client.Close()
-		if got := awaitUninstall(t.Context(), client, m.ID, time.Now().Add(time.Minute)); got != want {
-			t.Errorf("stopped (%s): uninstalled is %t", reason, got)
+		explained := false
+		got := awaitUninstall(t.Context(), client, m.ID, time.Now().Add(c.left), func() { explained = true })
+		if got != c.uninstalled || explained != c.explained {
+			t.Errorf("got uninstalled=%t and explained=%t, want %+v", got, explained, c)
 		}
 	}
 }
