@@ -66,7 +66,7 @@ func statusCommand() *command.Command {
 			defer cancel()
 			s, err := client.Status(ctx)
 			if closed := restoremark.Open(dir).Check(""); closed != nil {
-				c.Notef("planed: warning: %s\n%s", closed, wire.RestoredHint)
+				c.Notef("planed: warning: %s\n%s", closed, command.Paragraph{Text: wire.RestoredHint})
 			}
 			return c.Show(s, err, func() error { return printStatus(c.Stdout, s) })
 		},

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"fleet.example/fleet/contrib/test/lab"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 const (
@@ -84,6 +85,9 @@ planed restore --data files/plane --accept-lost-deletions files/plane/store.db`)
 	w.setup(server, 9, "--restore latest.backup", url)
 	w.setup(server, 0, "fleet login --invite-file fleet.invite", "--restore latest.backup")
 	w.sh(server, "root", isWholeServer)
+	if status := w.sh(server, "root", "planed status 2>&1"); !strings.Contains(status, wire.RestoredHint) {
+		t.Errorf("want the lines of the hint for a restored server, got %s", status)
+	}
 
 	// Even with the invitation, a computer that has missed a removal cannot open the server, because the machine knows better.
 	_, invite = w.freshLaptop(server)

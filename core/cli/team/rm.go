@@ -147,7 +147,8 @@ func runRemove(ctx context.Context, e *installenv.Env, c *factory.Call, opts *re
 	remaining, reportErr := opts.awaitRemains(ctx, c, p)
 	opts.noteRemains(c.Call, remaining)
 	if workErr != nil && planeErr == nil { // only warn, because machines refuse that work once they have the new member list
-		opts.toDo(c.Call).Notef("fleet: warning: cannot find or cancel all of %s's work; you can run this command again: %s", opts.Name, fault.Of(workErr).Msg)
+		opts.toDo(c.Call).Notef("fleet: warning: cannot find or cancel all of %s's work; you can run this command again: %s", opts.Name,
+			command.Paragraph{Text: fault.Of(workErr).Msg, Indent: "  "})
 	}
 	if !wasConfined {
 		opts.noteSudo(c.Call, p)

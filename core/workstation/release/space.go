@@ -3,6 +3,7 @@ package release
 import (
 	"context"
 	"errors"
+	"strings"
 
 	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/workstation/release/history"
@@ -15,7 +16,7 @@ func (s *sender) withSpace(ctx context.Context, r *history.Release, v *history.R
 		return err
 	}
 	if err := s.freeSpare(ctx, r, v); err != nil {
-		s.client.Progress.Notef("fleet: cannot free space in the depot: %v", err)
+		s.client.Progress.Notef("fleet: cannot free space in the depot: %s", strings.ReplaceAll(err.Error(), "\n", "; "))
 	}
 	return step()
 }
