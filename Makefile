@@ -146,8 +146,15 @@ test-all: artifact-$(NATIVE) ## install the test tools, and run the fast and the
 	contrib/setup.sh test
 	$(GOTEST) $(INTEGRATION) $(TESTFLAGS) ./contrib/test/e2e ./contrib/test/moving ./agentd/e2e ./...
 
+# Emulated programs and lintian miss their deadlines on a busy computer, so their tests run last, and alone.
+EMULATED = TestArm.*UnderEmulation
+PACKAGED = TestPackagesInstallUpgradeAndRemove
+
+test-releases: export FLEET_RELEASES = all
 test-releases: artifacts ## make test-all with every release, every platform and the linters of packages
-	FLEET_RELEASES=all $(MAKE) --no-print-directory test-all
+	$(MAKE) --no-print-directory test-all TESTFLAGS="-skip='$(EMULATED)|$(PACKAGED)'"
+	$(GOTEST) $(INTEGRATION) -run '$(EMULATED)' ./contrib/test/e2e
+	$(GOTEST) $(INTEGRATION) -run '$(PACKAGED)' ./contrib/test/e2e
 
 test-32bit: ## run the agent's fast tests as 32-bit programs; needs linux/amd64
 	GOARCH=386 $(GOTEST) ./agentd/...
