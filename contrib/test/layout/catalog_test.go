@@ -21,6 +21,9 @@ func TestCatalogNamesOnlyRealCommands(t *testing.T) {
 	for _, quoted := range regexp.MustCompile("`([^`]+)`").FindAllStringSubmatch(text.String(), -1) {
 		name, _, _ := strings.Cut(quoted[1], " -")
 		words := strings.Fields(name)
+		if programs[words[0]] == nil {
+			t.Fatalf("%s is not one of fleet's programs; write other commands without backquotes", words[0])
+		}
 		page := help(t, words[0], words[1:]...)
 		for _, word := range strings.Fields(quoted[1]) {
 			if strings.HasPrefix(word, "-") && !strings.Contains(page, " "+word) {
