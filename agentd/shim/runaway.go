@@ -18,7 +18,7 @@ const runawayCheckEvery = 10 * time.Second
 const runawayRemark = "agentd: terminated the command because it used up the limit on processes and threads\n"
 
 // isRunaway reports whether the job has used up a task limit. It is always false for a carrier with phases, because
-// each step checks itself, and the order must go on to its undo.
+// each step checks itself, and the order must still run its undo.
 func (j *job) isRunaway() bool {
 	limit := tasklimit.Reached()
 	if limit == 0 || (j.unfinished != nil && j.unfinished()) {

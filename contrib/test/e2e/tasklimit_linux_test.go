@@ -50,7 +50,7 @@ func TestRunawayJobCannotBlockAgent(t *testing.T) { // R34
 	w.fails(143, "used up the limit", "exec", "box", "--", "perl", "-e", `while (defined($child = fork)) { $child or exec "sleep", 1012 }`) // it exits with 0
 	w.waitForSleeps(h, 1012, 0)
 
-	t.Log("an order goes on to its undo")
+	t.Log("an order still runs its undo")
 	r := w.fails(143, "the script used up the limit on processes and threads", "run", "box",
 		"--script", w.saveScript("change.sh", forkForever(1013)), "--undo", w.saveScript("back.sh", "echo back"))
 	if !strings.Contains(r.out, "back\n") {
