@@ -20,9 +20,6 @@ import (
 // maxMembership is how many bytes of /proc/self/cgroup are read.
 const maxMembership = 64 << 10
 
-// mounts are the places where systemd mounts cgroup v2.
-var mounts = []string{"/sys/fs/cgroup", "/sys/fs/cgroup/unified"}
-
 // OfService returns the directory of this process's cgroup, if that is the cgroup of a systemd service.
 func OfService() (string, error) {
 	f, err := os.Open("/proc/self/cgroup")
@@ -38,7 +35,7 @@ func OfService() (string, error) {
 	if path == "" {
 		return "", errors.New("the service is not in a cgroup v2 hierarchy")
 	}
-	for _, mount := range mounts {
+	for _, mount := range []string{"/sys/fs/cgroup", "/sys/fs/cgroup/unified"} {
 		dir := filepath.Join(mount, path)
 		if _, err := os.Stat(filepath.Join(dir, "cgroup.events")); err == nil { // only version 2 has this file
 			return dir, nil
@@ -49,17 +46,9 @@ func OfService() (string, error) {
 
 // servicePath returns the version 2 path in the text of /proc/PID/cgroup, or "" if it is not that of a service.
 func servicePath(membership string) string {
-	if path := pathIn(membership); strings.HasSuffix(path, ".service") {
-		return path
-	}
-	return ""
-}
-
-// pathIn returns the version 2 path in the text of /proc/PID/cgroup, or "".
-func pathIn(membership string) string {
 	for line := range strings.Lines(membership) {
 		path, found := strings.CutPrefix(strings.TrimSuffix(line, "\n"), "0::")
-		if found && filepath.IsAbs(path) && filepath.Clean(path) == path {
+		if found && filepath.IsAbs(path) && filepath.Clean(path) == path && strings.HasSuffix(path, ".service") {
 			return path
 		}
 	}
@@ -83,31 +72,6 @@ func Kill(dir string) error {
 	defer f.Close()
 	_, err = f.WriteString("1")
 	return err
-}
-
-// TasksBelow returns how many processes and threads are in each child of a cgroup, including the child's descendants.
-// It asks /proc, because cgroup.threads omits zombies, which count against every limit.
-func TasksBelow(parent string) map[string]int {
-	tasks := map[string]int{}
-	files, _ := filepath.Glob("/proc/[0-9]*/task/*/cgroup")
-	for _, file := range files {
-		membership, _ := os.ReadFile(file) // the kernel limits the size
-		if child := childOf(parent, string(membership)); child != "" {
-			tasks[child]++
-		}
-	}
-	return tasks
-}
-
-// childOf returns the child of `parent` that contains a task, given the text of its /proc/PID/cgroup, or "".
-func childOf(parent, membership string) string {
-	for _, mount := range mounts {
-		if below, found := strings.CutPrefix(mount+pathIn(membership), parent+"/"); found {
-			child, _, _ := strings.Cut(below, "/")
-			return child
-		}
-	}
-	return ""
 }
 
 // Remove removes a cgroup and those below it, unless one of them has a process.

@@ -19,23 +19,6 @@ func TestOnlyCgroupOfServiceIsUsed(t *testing.T) {
 	}
 }
 
-func TestTaskBelongsToChildOfService(t *testing.T) {
-	for _, mount := range mounts {
-		for membership, want := range map[string]string{
-			"0::/a.service/s_1\n":                      "s_1",
-			"4:pids:/a.service\n0::/a.service/s_1/x\n": "s_1",
-			"0::/a.service\n":                          "",
-			"0::/a.service2/s_1\n":                     "",
-			"0::/user.slice/a.service/s_1\n":           "",
-			"":                                         "",
-		} {
-			if got := childOf(mount+"/a.service", membership); got != want {
-				t.Errorf("%q in %s: got %q, want %q", membership, mount, got, want)
-			}
-		}
-	}
-}
-
 func FuzzServicePath(f *testing.F) {
 	f.Add("0::/a/../b.service\n0::/a.service")
 	f.Fuzz(func(t *testing.T, membership string) {

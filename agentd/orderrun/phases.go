@@ -306,8 +306,6 @@ func stepError(what string, r shim.Result) error {
 	switch {
 	case r.Code == wire.OrderTimedOut:
 		return fmt.Errorf("%s reached its time limit", what)
-	case r.Code == wire.OrderTaskLimit:
-		return fmt.Errorf("%s used up the limit on processes and threads", what)
 	case r.Code != "":
 		return fmt.Errorf("%s was interrupted (%s)", what, r.Code)
 	}

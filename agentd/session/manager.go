@@ -93,7 +93,6 @@ type Manager struct {
 
 	findCgroups sync.Once
 	cgroups     string // see cgroupParent
-	runaway     atomic.Pointer[runaway]
 
 	findReserve sync.Once
 	hasReserve  atomic.Bool // see usesReserve

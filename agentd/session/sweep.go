@@ -52,7 +52,6 @@ const (
 )
 
 func (m *Manager) sweep(now time.Time, free int64) {
-	m.killRunaway(now)
 	ids, err := m.ids()
 	if err != nil {
 		m.Log.Warn("cannot delete old sessions", "error", err)

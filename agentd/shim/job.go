@@ -161,8 +161,8 @@ type progress struct {
 }
 
 // wait waits until the job has ended, and returns how its command ended and why it was cut off, if it was. It
-// terminates a runaway job, and any job after `limit`, unless that is 0; this time pauses while the machine is
-// suspended. wait calls report() whenever the progress has changed.
+// terminates the job after `limit`, unless that is 0; this time pauses while the machine is suspended. wait calls
+// report() whenever the progress has changed.
 func (j *job) wait(from signals, limit time.Duration, report func(progress)) (_ wire.SessionExit, cause string) {
 	var timeout, again <-chan time.Time
 	if limit > 0 && j.unfinished == nil {
@@ -170,9 +170,6 @@ func (j *job) wait(from signals, limit time.Duration, report func(progress)) (_ 
 	}
 	var reported progress
 	var warned time.Time // when the session host itself got SIGTERM
-	runawayChecks := time.NewTicker(runawayCheckEvery)
-	defer runawayChecks.Stop()
-	wasRunaway := false
 	for {
 		now, pause, over := j.advance()
 		if over && now.cause == "" && (len(from.terms) > 0 || time.Since(warned) < shutdownTakes) {
@@ -198,12 +195,6 @@ func (j *job) wait(from signals, limit time.Duration, report func(progress)) (_ 
 			}
 		case <-timeout:
 			j.terminate(wire.OrderTimedOut)
-		case <-runawayChecks.C:
-			isRunaway := j.isRunaway()
-			if isRunaway && wasRunaway {
-				j.terminate(wire.OrderTaskLimit)
-			}
-			wasRunaway = isRunaway
 		case <-j.wake:
 		case <-again:
 		}
@@ -222,10 +213,6 @@ func (j *job) advance() (_ progress, pause time.Duration, over bool) {
 	})
 	if j.exit != nil && j.cause == "" && (j.leavesNothing || (j.unfinished != nil && j.unfinished())) {
 		j.cause = abandoned
-	}
-	// A shell exits when it cannot fork, and nothing would watch the processes that it has started.
-	if j.exit != nil && j.cause == "" && hasChildren && j.isRunaway() {
-		j.cause = wire.OrderTaskLimit
 	}
 	now := progress{cause: j.cause}
 	if j.exit != nil {

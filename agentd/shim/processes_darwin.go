@@ -18,9 +18,6 @@ const lookAgain = 50 * time.Millisecond
 // adoptOrphans does nothing.
 func adoptOrphans() {}
 
-// countTasks returns 0, because fleet watches no task limit on macOS.
-func countTasks(int) int { return 0 }
-
 // groups returns the process groups in the command's POSIX session.
 func groups(leader int) (found []int) {
 	all, _ := unix.SysctlKinfoProcSlice("kern.proc.all")

@@ -26,7 +26,6 @@ type process struct {
 	pid, parent    int
 	group, session int
 	name           string
-	threads        int
 	started        uint64 // clock ticks since the boot; with the PID, it identifies the process
 }
 
@@ -51,7 +50,6 @@ func parseStat(stat []byte) (p process, ok bool) {
 	p.parent, _ = strconv.Atoi(fields[1])
 	p.group, _ = strconv.Atoi(fields[2])
 	p.session, _ = strconv.Atoi(fields[3])
-	p.threads, _ = strconv.Atoi(fields[17])
 	started, err := strconv.ParseUint(fields[19], 10, 64)
 	p.started = started
 	return p, err == nil
@@ -106,15 +104,6 @@ func members(leader int) (job []process, spared bool) {
 		return agents[p.session]
 	})
 	return job, spared
-}
-
-// countTasks returns how many processes and threads the job has.
-func countTasks(leader int) (n int) {
-	job, _ := members(leader)
-	for _, p := range job {
-		n += p.threads
-	}
-	return n
 }
 
 // servesAgent reports whether p is a running agent or a session host of the installation that this program belongs to.

@@ -40,8 +40,8 @@ func FuzzProcessName(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, name string) {
 		parseStat([]byte(name))
-		got, ok := parseStat([]byte("7 (" + name + ") S 2 3 4" + strings.Repeat(" 0", 13) + " 5 0 99 0\n"))
-		if !ok || got != (process{name: name, parent: 2, group: 3, session: 4, threads: 5, started: 99}) {
+		got, ok := parseStat([]byte("7 (" + name + ") S 2 3 4" + strings.Repeat(" 0", 15) + " 99 0\n"))
+		if !ok || got != (process{name: name, parent: 2, group: 3, session: 4, started: 99}) {
 			t.Errorf("got %+v", got)
 		}
 	})
