@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"fleet.example/fleet/agentd/session"
+	"fleet.example/fleet/agentd/shim"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/protocol/wire/frame"
 	"fleet.example/fleet/core/system/backoff"
@@ -187,6 +188,8 @@ func sessionError(err error) error {
 		return refuse(http.StatusServiceUnavailable, wire.CodeCannotTell, err.Error())
 	case wire.DiskFull(err), strings.HasSuffix(err.Error(), syscall.ENOSPC.Error()): // the session host reports errors as text
 		return &refusal{http.StatusInsufficientStorage, wire.ErrorDetail{Code: wire.CodeDiskFull, Message: err.Error(), Hint: "free some space on the machine with fleet file ls and fleet file rm, which work even if the disk is full"}}
+	case session.MayLackTasks(err):
+		return &refusal{http.StatusInternalServerError, wire.ErrorDetail{Code: wire.CodeSessionUnusable, Message: err.Error(), Hint: shim.TaskLimitHint}}
 	}
 	return refuse(http.StatusInternalServerError, wire.CodeSessionUnusable, err.Error())
 }

@@ -24,7 +24,7 @@ import (
 
 // failure describes a failed attempt to start a session.
 type failure struct {
-	why string
+	why error
 	at  time.Time
 }
 
@@ -145,7 +145,7 @@ func (m *Manager) startPlain(ctx context.Context, rec record, cfg *shim.Config, 
 func (m *Manager) noteStart(err error) {
 	var now *failure
 	if err != nil {
-		now = &failure{err.Error(), time.Now()}
+		now = &failure{err, time.Now()}
 	}
 	if old := m.failed.Swap(now); (old == nil) != (now == nil) && m.Changed != nil {
 		m.background.Go(m.Changed)
@@ -172,6 +172,14 @@ func (m *Manager) startIn(ctx context.Context, cfg *shim.Config) error {
 // text, because a session host reports errors only as text.
 func lackedSpace(err error) bool {
 	return err != nil && (strings.HasSuffix(err.Error(), syscall.EDQUOT.Error()) || strings.HasSuffix(err.Error(), syscall.ENOSPC.Error()))
+}
+
+var errHostExited = errors.New("session host exited before it was ready")
+
+// MayLackTasks reports whether a limit on processes and threads can explain why a session did not start. A session host
+// that gets a process but too few threads exits without giving a reason.
+func MayLackTasks(err error) bool {
+	return errors.Is(err, syscall.EAGAIN) || errors.Is(err, errHostExited)
 }
 
 // reserve marks the ID as starting and returns the IDs of the other starting sessions. It
@@ -297,7 +305,7 @@ func (m *Manager) startOn(ctx context.Context, h *sessionHost, config []byte, en
 		why, _ := io.ReadAll(io.LimitReader(ready, 4<<10))
 		return fmt.Errorf("session host: %s", why)
 	case err == io.EOF:
-		return errors.New("session host exited before it was ready")
+		return errHostExited
 	default:
 		return fmt.Errorf("session host is not responding: %w", err)
 	}

@@ -13,6 +13,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"fleet.example/fleet/agentd/shim"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/system/fapolicyd"
 )
@@ -40,9 +41,12 @@ func (m *Manager) Unusable() *wire.Blocker {
 		return f
 	}
 	if e := m.failed.Load(); e != nil && time.Since(e.at) < failureExpiry {
-		f.Detail = e.why
+		f.Detail = e.why.Error()
 		f.Remedy = "check the agent's log and the account's process limit"
-		if _, err := os.Stat(fapolicyd.PIDFile); err == nil && fapolicyd.MayHaveCaused(e.why) {
+		if MayLackTasks(e.why) {
+			f.Remedy = shim.TaskLimitHint
+		}
+		if _, err := os.Stat(fapolicyd.PIDFile); err == nil && fapolicyd.MayHaveCaused(f.Detail) {
 			f.Remedy = fapolicyd.Hint(filepath.Dir(m.Dir))
 		}
 		return f

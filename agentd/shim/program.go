@@ -82,6 +82,8 @@ func isShellScript(head []byte) bool {
 // the file itself were missing.
 func whyRefused(errno syscall.Errno, head []byte) string {
 	switch {
+	case errno == syscall.EAGAIN:
+		return errno.Error() + "; " + TaskLimitHint
 	case errno == syscall.ETXTBSY:
 		return "the program cannot start while another process has it open for writing"
 	case errno == syscall.ENOEXEC && isBinary(head):

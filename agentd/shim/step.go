@@ -3,6 +3,7 @@ package shim
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"os"
 	"os/exec"
@@ -60,6 +61,9 @@ func (s Step) Run(ctx context.Context, program string, cmd *exec.Cmd) Result {
 	stop, result, err := startWithPipes(cmd)
 	if err != nil {
 		fmt.Fprintf(cmd.Stderr, "agentd: cannot start %s: %v\n", name, err)
+		if errors.Is(err, syscall.EAGAIN) {
+			fmt.Fprintln(cmd.Stderr, "agentd:", TaskLimitHint)
+		}
 		return Result{Exit: 126, Unstarted: true}
 	}
 	defer stop.Close()

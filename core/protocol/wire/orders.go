@@ -91,7 +91,7 @@ const (
 	OrderStopped  = "stopped"
 	OrderKilled   = "killed"   // a person ended the session with fleet kill
 	OrderShutDown = "shutdown" // the machine shut down
-	// OrderTaskLimit means that the command used up a limit on processes and threads, which the agent needs too.
+	// OrderTaskLimit means that the command reached a limit on processes and threads. Only released agents send it.
 	OrderTaskLimit = "task_limit"
 )
 

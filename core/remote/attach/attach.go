@@ -247,19 +247,20 @@ func ExplainExit(agent *reach.Agent, exit *frame.ExitStatus) error {
 func noteExitError(agent *reach.Agent, exit *frame.ExitStatus) {
 	one := agent.One
 	machine := agent.Target.Name()
+	reason := fault.ForMachine(exit.Error, command.Quote(machine))
 	const noShell = "fleet runs the command without a shell; to use one:"
 	withShell := ""
 	if exit.Code == noProgram && len(one.Rest) == 1 && strings.ContainsAny(one.Rest[0], " \t\n|&;<>()$`*?~") {
 		withShell = "fleet exec " + command.Quote(machine) + " -- sh -c " + command.Quote(one.Rest[0])
 	}
 	if one.Cause != nil && exit.Code != 0 {
-		one.Cause.Message = exit.Error
+		one.Cause.Message = reason
 		if withShell != "" {
 			one.Cause.Hint = noShell + "\n" + withShell
 		}
 		return
 	}
-	one.Notef("fleet: %s: %s", machine, exit.Error)
+	one.Notef("fleet: %s: %s", machine, reason)
 	if withShell != "" {
 		one.Notef("hint: %s\n      %s", noShell, withShell)
 	} else if exit.Code == noProgram {
