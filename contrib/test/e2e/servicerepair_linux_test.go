@@ -153,14 +153,14 @@ func TestFailedCanaryRestoresOverwrittenEdit(t *testing.T) { // R4
 	}
 }
 
-// The released unit has no task limit. A machine gets the limit if it can, and does not warn if it cannot.
+// The eighth release's unit has no task limit. A machine gets the limit if it can, and does not warn if it cannot.
 func TestTaskLimitReachesReleasedAgents(t *testing.T) { // R4
 	t.Parallel()
 	lab.Need(t)
 	for _, s := range serviceScopes {
 		t.Run(s.name, func(t *testing.T) {
 			t.Parallel()
-			before := newWorldOf(t, released.Latest.Need(t).Bin)
+			before := newWorldOf(t, released.Eighth.Need(t).Bin)
 			h := before.host(lab.HostSpec{})
 			before.allowSudo(h)
 			if s.account == "root" {

@@ -32,6 +32,7 @@ var All = []Release{
 	{Commit: "4327fdef0249d16c5eccddb3233645003e802bf8", Version: "0.1.0-2297-g4327fdef"},
 	{Commit: "be18c53534eef2fbd395512ee6fd41f55fb147bd", Version: "0.1.0-2398-gbe18c535"},
 	{Commit: "4ec64fa6cede404c89e7c433f57d65c34d7380dd", Version: "0.1.0-2562-g4ec64fa6"},
+	{Commit: "67bbeeeb12c6f1ba1b540d63d7cd8cfd0a6e23cf", Version: "0.1.0-2740-g67bbeeeb"},
 }
 
 var (
@@ -51,6 +52,8 @@ var (
 	Seventh = All[6]
 	// Eighth adds gate pools, retired names, service records, transcripts and the machine IDs of versions.
 	Eighth = All[7]
+	// Ninth adds receipts, plane facts, findings and service backups.
+	Ninth = All[8]
 	// Latest is the release from which most people upgrade.
 	Latest = All[len(All)-1]
 )
