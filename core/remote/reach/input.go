@@ -6,8 +6,6 @@ import (
 	"os"
 	"time"
 
-	"golang.org/x/sys/unix"
-
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/mux/quick"
@@ -71,7 +69,7 @@ func (in Input) WarnOfUnsent(ctx context.Context, c *command.Call, client Behalf
 	if state == stdin.None {
 		return nothing, nil
 	}
-	terminal := terminalOfTypedCommand()
+	terminal := command.TerminalOfTypedCommand()
 	if terminal == nil && state == stdin.Open { // many programs give their children a pipe, and never use it
 		return func() {
 			if stdin.Look(int(file.Fd()), 0) == stdin.Waiting {
@@ -84,8 +82,7 @@ func (in Input) WarnOfUnsent(ctx context.Context, c *command.Call, client Behalf
 		return nothing, nil
 	}
 	defer terminal.Close()
-	person := &command.Call{Stdin: terminal, Stderr: command.NewText(terminal)}
-	return nothing, person.Agree(ctx, !many || c.NoInput(), "Run it on these machines without your input? [y/N] ")
+	return nothing, terminal.Agree(ctx, !many || c.NoInput(), "Run it on these machines without your input? [y/N] ")
 }
 
 // writerEnd is how long strict mode waits for the writer of an empty pipe to close it.
@@ -104,24 +101,4 @@ func refuseUnsent(c *command.Call, client Behalf) error {
 	}
 	return fault.Usagef("standard input is a pipe or a file, but it would not be sent to the command").
 		WithHint("add -i to send the input, or -n to ignore it")
-}
-
-// terminalOfTypedCommand opens the terminal if this process is a foreground job of an interactive shell, and otherwise returns
-// nil. Such a shell gives each job a process group, while the commands of a script share the script's group.
-func terminalOfTypedCommand() *os.File {
-	group := unix.Getpgrp()
-	session, _ := unix.Getsid(0)
-	parentSession, _ := unix.Getsid(os.Getppid())
-	if parentGroup, err := unix.Getpgid(os.Getppid()); err != nil || parentGroup == group || parentSession != session {
-		return nil
-	}
-	terminal, err := os.OpenFile("/dev/tty", os.O_RDWR, 0)
-	if err != nil {
-		return nil
-	}
-	if foreground, _ := unix.IoctlGetInt(int(terminal.Fd()), unix.TIOCGPGRP); foreground != group {
-		terminal.Close()
-		return nil
-	}
-	return terminal
 }
