@@ -58,9 +58,9 @@ fleet help attach.
 
 With several machines, each line of output starts with the machine's name, and the exit code is
 3 if some failed. The first interrupt is forwarded to the command on every machine, and fleet
-starts no further machines. A second interrupt exits fleet and leaves the commands running. With
--i, fleet first reads all input, up to 64 MiB, and then sends it to every machine. On a
-terminal, fleet shows which machines it is waiting for.
+starts no further machines. A second interrupt, or closing the terminal, exits fleet and leaves
+the commands running. With -i, fleet first reads all input, up to 64 MiB, and then sends it to
+every machine. On a terminal, fleet shows which machines it is waiting for.
 
 When --timeout expires, fleet sends SIGTERM to the command and every process it started, then
 SIGKILL five seconds later. The timeout applies to each machine separately, starting when fleet

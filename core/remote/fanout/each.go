@@ -133,6 +133,11 @@ func (s *Selection) resultOf(what Outcome, err error) Result {
 
 // each is Each for a list of machines.
 func (s *Selection) each(ctx context.Context, c *factory.Call, machines []lookup.Machine, do Do, table func([]Done) error) error {
+	if s.Spec.Streams && s.Spec.Ends { // other commands run no sessions, so a hangup terminates them
+		var stop func()
+		ctx, stop = untilSignal(ctx, c.Call)
+		defer stop()
+	}
 	layout := Layout{Prefixed: true, Group: s.Group, Streams: s.Spec.Streams && (!c.JSON || s.Spec.Ends), Live: !s.Spec.Streams || s.Spec.Ends, Successes: AsSorted}
 	switch {
 	case table != nil:

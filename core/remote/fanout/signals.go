@@ -1,0 +1,49 @@
+package fanout
+
+import (
+	"context"
+	"os"
+	"sync"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/system/interrupt"
+)
+
+// untilSignal returns a context that is canceled by every signal that a session catches. After SIGHUP, for example, a session
+// disconnects and frees its slot while its command is still running, so no further machine may start.
+func untilSignal(parent context.Context, c *command.Call) (ctx context.Context, stop func()) {
+	ctx, cancel := context.WithCancel(parent)
+	wake := make(chan os.Signal, 1)
+	signaled := signalContext{Context: ctx, cancel: cancel, caught: make(chan os.Signal, 1)}
+	stopWaking := c.Signals(wake, interrupt.Signals()...)
+	stopCatching := c.Signals(signaled.caught, interrupt.Signals()...)
+	var wg sync.WaitGroup
+	wg.Go(func() {
+		select {
+		case <-wake:
+		case <-ctx.Done():
+		}
+		cancel()
+		stopWaking() // a second signal must still terminate a command that hangs
+		stopCatching()
+	})
+	return signaled, func() {
+		cancel()
+		wg.Wait()
+	}
+}
+
+// signalContext reports a signal as soon as it is delivered. A session can end before the goroutine that cancels has run.
+type signalContext struct {
+	context.Context
+	cancel context.CancelFunc
+	caught chan os.Signal // never drained
+}
+
+// Err implements context.Context.
+func (s signalContext) Err() error {
+	if len(s.caught) > 0 {
+		s.cancel()
+	}
+	return s.Context.Err()
+}
