@@ -125,6 +125,8 @@ type Command struct {
 	Light bool
 	// Standalone tells App.Around that this command and those below it need no preparation at all.
 	Standalone bool
+	// Resumes means that repeating the command continues its work, which the hint of an interrupt then says.
+	Resumes bool
 
 	Run func(ctx context.Context, c *Call) error
 	// Raw is used instead of Run if another program parses the arguments. "args" holds all words after the
@@ -362,6 +364,9 @@ func (a *App) run(ctx context.Context, args []string, std IO) int {
 	// remote command.
 	if passed := (*Exit)(nil); ctx.Err() != nil && !asExit(err, &passed) && followsFromInterrupt(err) {
 		err = fault.New(fault.Interrupted, fault.CodeCanceled, "interrupted: %w", err).WithHint("%s", fault.Of(err).Hint)
+	}
+	if f := fault.Of(err); f.Exit == fault.Interrupted && inv != nil && inv.leaf != nil && inv.leaf.Resumes && f.Hint == "" {
+		err = f.WithHint("to continue, run the same command again")
 	}
 	return a.report(std, inv, err)
 }

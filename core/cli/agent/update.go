@@ -50,6 +50,7 @@ func updateCommand(b installenv.Build) *command.Command {
 		Name:    "update",
 		Args:    "MACHINE…|SELECTOR",
 		Summary: "update the agent on machines",
+		Resumes: true,
 		Help: `fleet installs the agent version that it ships with. The previous version stays on the machine
 for fleet rollback. If the new version does not check in, the machine rolls back automatically.
 The update is deferred while sessions are running on the machine; --wait waits for them to

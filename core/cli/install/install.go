@@ -51,6 +51,7 @@ func installCommand(b installenv.Build) *command.Command {
 		Name:    "install",
 		Args:    "HOST…",
 		Summary: "install the agent on a machine over SSH",
+		Resumes: true,
 		Help: `An install has ten steps: connect, host-key, platform, admit, upload, verify, credential,
 service, first-check, match. You can interrupt and rerun it at any time. fleet installs the
 agent from your workstation, including the probes and service managers that you added with fleet

@@ -38,6 +38,7 @@ func uninstallCommand(b installenv.Build) *command.Command {
 		Name:    "uninstall",
 		Args:    "MACHINE…|SELECTOR|HOST",
 		Summary: "remove the agent from machines, and delete them at the plane",
+		Resumes: true,
 		Help: `MACHINE must be an exact ID or name. --all and selectors require --yes.
 
 With HOST, fleet needs neither a link nor the plane, which is useful after fleet delete. The

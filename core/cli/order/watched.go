@@ -30,8 +30,8 @@ func dismissSeen(ctx context.Context, client *planeclient.Client, report *fanout
 	var seen []wire.Dismissal
 	hasAll := true
 	for _, result := range report.Results() {
-		o, _ := result.Document.(wire.OrderRecord)
-		hasEnded := wire.OrderEnded(o.State)
+		o, hasOrder := result.Document.(wire.OrderRecord)
+		hasEnded := hasOrder && wire.OrderEnded(o.State)
 		hasAll = hasAll && hasEnded
 		if hasEnded && !o.Succeeded() && o.State != wire.OrderCancelled {
 			seen = append(seen, wire.Dismissal{Submitter: o.Submitter, Batch: cmp.Or(o.Batch, o.ID), Machine: o.Machine})

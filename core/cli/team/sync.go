@@ -22,6 +22,7 @@ func syncCommand(b installenv.Build) *command.Command {
 		Name:    "sync",
 		Args:    "[MACHINE…|SELECTOR]",
 		Summary: "sync the machines' signers with the member list",
+		Resumes: true,
 		Help: `Each machine gets the members' keys and loses the keys that the team has removed. Other signers
 are kept, unless you pass --exact. A machine refuses a member list that is older than its
 current one, and never removes its last signer with full access. Without a selector, fleet syncs

@@ -32,6 +32,9 @@ done`
 // SaveKeptWork keeps RemoveFiles from deleting the work that the agent has moved aside.
 func (inst *Installation) SaveKeptWork(ctx context.Context, p *Progress) error {
 	out, err := inst.Remote.RunOK(ctx, inst.Scope == agentpath.System, hostshell.Script{Args: []string{inst.Dirs.Data}, Body: keptWorkScript})
+	if err != nil && ctx.Err() != nil {
+		return ctx.Err()
+	}
 	if err != nil {
 		return AddHint(fmt.Errorf("cannot save the work of removed workspaces: %w", err), "to uninstall anyway, use --accept-lost-work")
 	}
