@@ -87,7 +87,7 @@ func runRetry(ctx context.Context, c *factory.Call, via reach.Reach, opts *retry
 	if err != nil {
 		return err
 	}
-	atEnd, err := opts.values.input.WarnOfUnsent(ctx, c.Call, nil, !strings.Contains(opts.order, "/"))
+	atEnd, err := opts.values.input.WarnOfUnsent(ctx, c.Call, nil, reach.AskFor(!strings.Contains(opts.order, "/"), false))
 	if err != nil {
 		return err
 	}

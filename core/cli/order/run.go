@@ -116,7 +116,11 @@ func (opts *runOptions) run(ctx context.Context, c *factory.Call, via reach.Reac
 		return err
 	}
 	if !selection.ReadsInput() {
-		atEnd, err := opts.values.input.WarnOfUnsent(ctx, c.Call, nil, selection.Many() && !selection.DryRun)
+		ask := reach.AskFor(selection.Many(), selection.DryRun)
+		if opts.yes && ask == reach.AskForFile {
+			ask = reach.AskNever
+		}
+		atEnd, err := opts.values.input.WarnOfUnsent(ctx, c.Call, nil, ask)
 		if err != nil {
 			return err
 		}

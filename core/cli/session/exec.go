@@ -46,7 +46,7 @@ func execCommand(via reach.Reach) *command.Command {
 		Summary: "run a command on a machine",
 		Help: `fleet runs CMD without a shell and passes its arguments unchanged. For pipes and other shell
 syntax, use sh -c 'CMD'. Without -i, standard input is /dev/null, and fleet warns if there is
-unread input.
+unread input. fleet ssh MACHINE CMD handles input and quoting as ssh does.
 
 The exit code is the command's exit code, 128 plus the signal number if a signal killed it, or
 255 if fleet itself failed. Background processes started by the command keep running, but their
@@ -161,7 +161,7 @@ func runExec(ctx context.Context, c *factory.Call, via reach.Reach, opts execOpt
 		}
 	}
 	if !request.Stdin && !selection.ReadsInput() {
-		atEnd, err := opts.input.WarnOfUnsent(ctx, c.Call, via.Behalf, len(machines) > 1 && !selection.DryRun)
+		atEnd, err := opts.input.WarnOfUnsent(ctx, c.Call, via.Behalf, reach.AskFor(len(machines) > 1, selection.DryRun))
 		if err != nil {
 			return err
 		}

@@ -267,6 +267,9 @@ func (a *attempt) examineStreams() (s Streams) {
 	if stdin.Look(int(a.stdin.Fd()), 0) != stdin.None {
 		s |= StdinPending
 	}
+	if stdin.IsUnreadFile(int(a.stdin.Fd())) {
+		s |= StdinFile
+	}
 	if interrupt.HasTerminal() {
 		s |= HasTerminal
 	}

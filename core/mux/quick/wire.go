@@ -100,6 +100,7 @@ const (
 	StderrTerminal
 	StdinPending // standard input has data, or is an open pipe
 	HasTerminal  // fleet has a controlling terminal
+	StdinFile    // see stdin.IsUnreadFile
 )
 
 // ClientStreams returns r.Streams.

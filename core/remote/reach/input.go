@@ -2,6 +2,7 @@ package reach
 
 import (
 	"context"
+	"errors"
 	"io"
 	"os"
 	"time"
@@ -41,10 +42,34 @@ const unsentWarning = "fleet: warning: standard input is not sent to the command
 // writerStart is how long a script's command for several machines waits for the first byte in a pipe.
 const writerStart = 50 * time.Millisecond
 
-// WarnOfUnsent warns of input that the command will not get. For several machines, it also asks a person who has typed the
-// command. Call it before anything starts, and after fleet itself has read its input. Call atEnd() after the command, because
-// the writer of a pipe can be slow. client is nil outside the mux. In strict mode, such input is an error.
-func (in Input) WarnOfUnsent(ctx context.Context, c *command.Call, client Behalf, many bool) (atEnd func(), err error) {
+// Ask says which unsent input needs confirmation from a user who typed the command.
+type Ask int
+
+// Values of Ask.
+const (
+	AskNever   Ask = iota
+	AskForFile     // for one machine, where a pipe may belong to a "while read" loop
+	AskAlways      // for several machines
+)
+
+// AskFor returns the Ask of a command for one or many machines.
+func AskFor(many, dryRun bool) Ask {
+	switch {
+	case dryRun:
+		return AskNever
+	case many:
+		return AskAlways
+	}
+	return AskForFile
+}
+
+// errNeedsTerminal makes the client of the mux run the command itself. Its text is never shown.
+var errNeedsTerminal = errors.New("the mux cannot ask a question")
+
+// WarnOfUnsent warns of input that the command will not get, and may ask whether to continue. Call it before anything starts,
+// and after fleet itself has read its input. Call atEnd() after the command, because the writer of a pipe can be slow. client
+// is nil outside the mux. In strict mode, such input is an error.
+func (in Input) WarnOfUnsent(ctx context.Context, c *command.Call, client Behalf, ask Ask) (atEnd func(), err error) {
 	nothing := func() {}
 	if in.Send || in.None {
 		return nothing, nil
@@ -53,6 +78,10 @@ func (in Input) WarnOfUnsent(ctx context.Context, c *command.Call, client Behalf
 		return nothing, refuseUnsent(c, client)
 	}
 	if client != nil {
+		const mayAsk = quick.StdinFile | quick.HasTerminal
+		if client.ClientStreams()&mayAsk == mayAsk {
+			return nothing, errNeedsTerminal
+		}
 		warn := func() { io.WriteString(c.Stderr.Through(client.IfInput()).Messages(), unsentWarning+"\n") }
 		warn()
 		return warn, nil
@@ -62,7 +91,7 @@ func (in Input) WarnOfUnsent(ctx context.Context, c *command.Call, client Behalf
 		return nothing, nil
 	}
 	var patience time.Duration
-	if many {
+	if ask == AskAlways {
 		patience = writerStart
 	}
 	state := stdin.Look(int(file.Fd()), patience)
@@ -82,7 +111,8 @@ func (in Input) WarnOfUnsent(ctx context.Context, c *command.Call, client Behalf
 		return nothing, nil
 	}
 	defer terminal.Close()
-	return nothing, terminal.Agree(ctx, !many || c.NoInput(), "Run it on these machines without your input? [y/N] ")
+	asks := ask == AskAlways || (ask == AskForFile && stdin.IsUnreadFile(int(file.Fd())))
+	return nothing, terminal.Agree(ctx, !asks || c.NoInput(), "Run it without your input? [y/N] ")
 }
 
 // writerEnd is how long strict mode waits for the writer of an empty pipe to close it.

@@ -36,7 +36,7 @@ func Look(fd int, patience time.Duration) State {
 	}
 	switch st.Mode & syscall.S_IFMT {
 	case syscall.S_IFREG:
-		if at, err := syscall.Seek(fd, 0, io.SeekCurrent); err == nil && at == 0 && st.Size > 0 {
+		if IsUnreadFile(fd) {
 			return Waiting
 		}
 	case syscall.S_IFIFO, syscall.S_IFSOCK:
@@ -50,6 +50,16 @@ func Look(fd int, patience time.Duration) State {
 		}
 	}
 	return None
+}
+
+// IsUnreadFile reports whether a file descriptor is at the start of a regular file that is not empty.
+func IsUnreadFile(fd int) bool {
+	var st syscall.Stat_t
+	if syscall.Fstat(fd, &st) != nil || st.Mode&syscall.S_IFMT != syscall.S_IFREG {
+		return false
+	}
+	at, err := syscall.Seek(fd, 0, io.SeekCurrent)
+	return err == nil && at == 0 && st.Size > 0
 }
 
 // Await reports whether a file descriptor becomes readable in time. The end of the input counts too.
