@@ -135,7 +135,7 @@ func (opts *Login) teamToStart(ctx context.Context, c *factory.Call, p *localsta
 	case v != nil || c.WantsJSON():
 		return "", nil
 	}
-	if _, client, err := c.Factory.Connect(); err == nil && team.MachinesHaveTeam(ctx, client) {
+	if _, client, err := c.Factory.ConnectUnasked(); err == nil && team.MachinesHaveTeam(ctx, client) {
 		c.Notef("The machines already belong to a team. If you are its only administrator, run: fleet team recover")
 		return "", nil
 	}

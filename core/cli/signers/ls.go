@@ -187,7 +187,7 @@ func peopleByKey(ctx context.Context, c *factory.Call) map[string]string {
 	if plane, err := c.Factory.Plane(); err == nil && plane.Team() != nil {
 		defer maps.Copy(names, plane.Team().Names()) // the team's names are signed, so they win
 	}
-	_, client, err := c.Factory.Connect()
+	_, client, err := c.Factory.ConnectUnasked()
 	if err != nil {
 		return names
 	}

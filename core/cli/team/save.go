@@ -104,7 +104,7 @@ func learnAdmitted(ctx context.Context, c *factory.Call, p *localstate.Plane) {
 	if len(ids) == 0 {
 		return
 	}
-	_, client, err := c.Factory.Connect()
+	_, client, err := c.Factory.ConnectUnasked()
 	if err != nil {
 		c.Notef("fleet: cannot get the encryption keys of admitted machines: %s", fault.Of(err).Msg)
 		return

@@ -9,6 +9,7 @@ import (
 	"fleet.example/fleet/core/client/proxy"
 	"fleet.example/fleet/core/client/receipt"
 	"fleet.example/fleet/core/depot"
+	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/keyring"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/localstate"
@@ -33,8 +34,22 @@ type planeAt struct {
 }
 
 // Connect returns Plane and a client for it, which the caller does not close. The client presents the automation token, or
-// else the login session. A job logs in first.
+// else the login session. A job logs in first. If the user typed the command, Connect offers to renew an expired login.
 func (f *Factory) Connect() (*localstate.Plane, *planeclient.Client, error) {
+	p, client, err := f.ConnectUnasked()
+	if fault.CodeOf(err) != wire.CodeLoginRequired {
+		f.SkipLoginOffer() // if the login expires later, the command may be using the terminal
+		return p, client, err
+	}
+	f.offeredLogin.Do(func() { f.renewErr = f.offerLogin() })
+	if f.renewErr != nil {
+		return nil, nil, f.renewErr
+	}
+	return f.ConnectUnasked()
+}
+
+// ConnectUnasked is Connect without the offer, for callers that can do without the plane.
+func (f *Factory) ConnectUnasked() (*localstate.Plane, *planeclient.Client, error) {
 	p, err := f.Plane()
 	if err != nil {
 		return nil, nil, err

@@ -108,7 +108,7 @@ func (f *Factory) beforeEdit(ctx context.Context, p *localstate.Plane) error {
 	if !p.Membership().FollowsDepot() || p.Team().Chain.Withheld { // the editor reports that
 		return nil
 	}
-	_, client, err := f.Connect()
+	_, client, err := f.ConnectUnasked()
 	if err != nil {
 		return nil
 	}

@@ -44,8 +44,9 @@ type Factory struct {
 
 	joinErr  error // why a job has not got its team's directory
 	loginErr error
+	renewErr error // why a login that the user agreed to has failed
 	// Each of these happens once for each command.
-	loggedIn, fetched, notedMove, notedTokenEnd, notedRootReplaced sync.Once
+	loggedIn, offeredLogin, fetched, notedMove, notedTokenEnd, notedRootReplaced sync.Once
 }
 
 // New resolves who is acting. It contacts no server. The caller must close the result.

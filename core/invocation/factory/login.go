@@ -174,6 +174,34 @@ func (f *Factory) ActsAsUser() bool {
 	return err == nil && !f.Identity.HasToken() && f.Identity.selfLoginKey(p) == nil
 }
 
+// LoginQuestion offers RenewLogin.
+const LoginQuestion = "fleet: your login has expired; log in again? [y/N] "
+
+// SkipLoginOffer keeps Connect from asking, for a command that makes its own offer.
+func (f *Factory) SkipLoginOffer() { f.offeredLogin.Do(func() {}) }
+
+// offerLogin renews an expired login if the user typed the command, is watching its output, and agrees.
+func (f *Factory) offerLogin() error {
+	c := f.call
+	if c.NoInput() || c.WantsJSON() || !command.IsTerminal(c.Stdout) || !f.CanRenewLogin() {
+		return nil
+	}
+	if p, err := f.Plane(); err != nil || !p.Login().SessionSeemsOver() {
+		return err
+	}
+	terminal := command.TerminalOfTypedCommand()
+	if terminal == nil {
+		return nil
+	}
+	defer terminal.Close()
+	f.Screen.Lock()
+	defer f.Screen.Unlock()
+	if yes, err := terminal.Confirm(c.Context(), LoginQuestion); !yes {
+		return err
+	}
+	return f.RenewLogin()
+}
+
 // RenewLogin logs in again with the key of the last login. The user must have agreed.
 func (f *Factory) RenewLogin() error {
 	p, err := f.Plane()

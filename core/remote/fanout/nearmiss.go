@@ -217,7 +217,7 @@ func (s *Selection) checkExcepted(ctx context.Context, c *factory.Call, pattern 
 	i := slices.IndexFunc(machines, func(m lookup.Machine) bool { return nameset.NearlyMatches(pattern, m.Name) })
 	isTypo := i >= 0
 	if isTypo {
-		if _, client, err := c.Factory.Connect(); err == nil {
+		if _, client, err := c.Factory.ConnectUnasked(); err == nil {
 			matchesOthers, _ := excepted.matchesAny(ctx, client)
 			isTypo = !matchesOthers
 		}
@@ -236,7 +236,7 @@ const noMatchHint = "fleet ls lists the machines\nif no machine has to match, ad
 // ErrNoMatch returns the error of a command that needs at least one machine.
 func (s *Selection) ErrNoMatch(ctx context.Context, c *factory.Call) error {
 	noMatch := fault.New(fault.NotFound, wire.CodeNotFound, "the selector matches no machine")
-	if _, client, err := c.Factory.Connect(); err == nil {
+	if _, client, err := c.Factory.ConnectUnasked(); err == nil {
 		if miss, _ := findNearMiss(ctx, client, valueConditions(s.filter, false), wire.MachineFilter{}); miss != nil { // it only improves the hint
 			return noMatch.WithHint("%s\nfleet ls lists the machines", miss.suggestion())
 		}

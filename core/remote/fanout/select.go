@@ -243,6 +243,9 @@ func (s *Selection) listed(ctx context.Context, c *factory.Call) ([]lookup.Machi
 	if filter == nil {
 		return nil, nil
 	}
+	if s.Spec.LoginOptional {
+		c.Factory.SkipLoginOffer()
+	}
 	machines, err := s.listedByPlane(ctx, c, filter)
 	s.LoginExpired = s.Spec.LoginOptional && fault.CodeOf(err) == wire.CodeLoginRequired
 	needsOnlySSH := s.Spec.Linked && !s.Spec.Destructive && !s.Spec.NeedsPlane

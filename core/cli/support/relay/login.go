@@ -29,6 +29,9 @@ func canOfferLogin(c *factory.Call) bool {
 
 // withLogin calls try(). If only the login is missing, it offers to log in, and tries again.
 func (m *opener) withLogin(ctx context.Context, c *factory.Call, try func() error) error {
+	if canOfferLogin(c) && fanout.Selected(ctx) == nil {
+		c.Factory.SkipLoginOffer()
+	}
 	if err := try(); !m.offersLogin(ctx, c, err) || !m.agreesToLogin(ctx, c.Call) {
 		return err
 	}
@@ -54,7 +57,7 @@ func (m *opener) agreesToLogin(ctx context.Context, c *command.Call) bool {
 }
 
 func confirmLogin(ctx context.Context, c *command.Call) bool {
-	yes, _ := c.Confirm(ctx, "fleet: "+loginReason+"; "+loginAction+"? [y/N] ") // an interrupt means no
+	yes, _ := c.Confirm(ctx, factory.LoginQuestion) // an interrupt means no
 	return yes
 }
 

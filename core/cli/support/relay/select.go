@@ -99,7 +99,7 @@ func whyNoRelay(machine lookup.Machine, presence string, isStored bool, planeErr
 
 // readPresence returns the presence of the machines by ID. After an error, some are missing.
 func readPresence(ctx context.Context, c *factory.Call, machines []*lookup.Machine) (map[string]string, error) {
-	_, client, err := c.Factory.Connect()
+	_, client, err := c.Factory.ConnectUnasked()
 	if err != nil {
 		return nil, err
 	}

@@ -146,7 +146,7 @@ func (t *target) readOrderOnce(ctx context.Context, first bool, fromDepot error)
 	if time.Now().After(t.relay.Until) {
 		return t.endedError(errUnused)
 	}
-	p, client, err := t.call.Factory.Connect()
+	p, client, err := t.call.Factory.ConnectUnasked()
 	if needsLogin(err) && fault.CodeOf(fromDepot) == "depot_refused" {
 		return err
 	} else if err != nil {
@@ -208,7 +208,7 @@ func (t *target) watchOrder(ctx context.Context, first bool) error {
 
 // askPlane reads the relay's order. It connects each time, because the person may have logged in meanwhile.
 func (t *target) askPlane(ctx context.Context, within time.Duration) (wire.OrderRecord, error) {
-	p, client, err := t.call.Factory.Connect()
+	p, client, err := t.call.Factory.ConnectUnasked()
 	if err != nil {
 		return wire.OrderRecord{}, err
 	}

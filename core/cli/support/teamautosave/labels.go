@@ -50,7 +50,7 @@ func OfferAllLabels(ctx context.Context, c *factory.Call, s team.Session, mayAsk
 		return err
 	}
 	var disputes []team.LabelDispute
-	_, client, err := c.Factory.Connect()
+	_, client, err := c.Factory.ConnectUnasked()
 	if err == nil {
 		disputes, err = team.LabelDisputes(ctx, s.Plane, client)
 	}
