@@ -149,6 +149,11 @@ func (opts *runOptions) run(ctx context.Context, c *factory.Call, via reach.Reac
 		return err
 	}
 	request.About = &wire.BatchAbout{Kind: wire.KindRun, Selector: selection.Selector(), All: selection.All()}
+	if twin := client.RunningTwin(ctx, request); twin != "" {
+		if submit, err := offerToFollow(ctx, c, twin, opts.yes); !submit {
+			return err
+		}
+	}
 	if opts.submitOnly {
 		return opts.submitAndList(ctx, c, client, selection, request)
 	}

@@ -1,0 +1,32 @@
+package order
+
+import (
+	"context"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/invocation/factory"
+)
+
+// offerToFollow warns that an identical batch is unfinished. For a typed command, it then offers to follow that batch. It
+// reports whether the caller should submit the new batch anyway.
+func offerToFollow(ctx context.Context, c *factory.Call, twin string, yes bool) (submit bool, err error) {
+	c.Notef("fleet: warning: batch %s has the same command and is not finished; a second batch would be paced separately", twin)
+	if yes || c.NoInput() || c.WantsJSON() {
+		return true, nil
+	}
+	terminal := command.TerminalOfTypedCommand()
+	if terminal == nil {
+		return true, nil
+	}
+	defer terminal.Close()
+	follow, err := terminal.Confirm(ctx, "Follow that batch instead? [y/N] ")
+	if err != nil {
+		return false, err
+	}
+	if !follow {
+		return false, fault.New(fault.Refused, "not_confirmed", "nothing was submitted").WithHint("to start a second batch anyway, add --yes")
+	}
+	wait := waitOptions{order: twin}
+	return false, wait.run(ctx, c)
+}

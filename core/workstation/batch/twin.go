@@ -1,0 +1,77 @@
+package batch
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"slices"
+	"time"
+
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/batch/orderspec"
+)
+
+// RunningTwin returns the name of an unfinished batch from this workstation with the same command, machines and pacing as a
+// paced request, or "". The plane paces each batch separately, so the two together would exceed the pace. The request must have
+// one job. RunningTwin ignores errors, because submitting reports those that matter.
+func (f *Finder) RunningTwin(ctx context.Context, r Request) string {
+	job := &r.Jobs[0]
+	if r.Pacing == (wire.Pacing{}) || len(job.Machines) < 2 {
+		return ""
+	}
+	batches, _ := f.Client.Batches(ctx, "")
+	if slices.ContainsFunc(batches, func(b wire.Batch) bool { return b.ID == r.Batch }) {
+		return "" // repeating an ID starts nothing new
+	}
+	records := f.Store.Records()
+	for _, b := range batches {
+		isSame := func(s *LocalRecord) bool { return s.Submitter == b.Submitter && job.repeats(&s.Submission) }
+		if b.EndedAt != nil || b.Pacing != r.Pacing || !slices.ContainsFunc(records.Of(b.ID), isSame) {
+			continue
+		}
+		name := b.Submitter + ":" + b.ID
+		found, err := f.Find(ctx, name)
+		if err == nil && slices.ContainsFunc(found.Orders, job.mayOverlap) {
+			return name
+		}
+	}
+	return ""
+}
+
+// repeats reports whether the job has the command and the machines of an earlier submission.
+func (j *Job) repeats(s *Submission) bool {
+	selected := map[string]bool{}
+	for _, id := range s.Machines {
+		selected[id] = true
+	}
+	for _, m := range s.Missed {
+		selected[m.ID] = true
+	}
+	for _, m := range j.Machines {
+		if !selected[m.ID] {
+			return false
+		}
+	}
+	return bytes.Equal(typedPart(j.Work), typedPart(s.Work)) && j.Values.Match(s) == nil
+}
+
+// typedPart encodes work without the fields that fleet sets or adjusts while submitting it.
+func typedPart(w orderspec.Work) []byte {
+	w.FilesSHA256 = ""
+	w.Until = time.Time{}
+	w.Life = 0
+	text, _ := json.Marshal(w) // never fails
+	return text
+}
+
+// mayOverlap reports whether an earlier order can run at the same time as the job. An order for a machine that is away does not
+// count, or a nightly job would warn for as long as one laptop sleeps.
+func (j *Job) mayOverlap(o wire.OrderRecord) bool {
+	if o.State != wire.OrderWaiting {
+		return !o.Silent && (!wire.OrderEnded(o.State) || o.Awaits != "")
+	}
+	isAway := func(reason string) bool {
+		return reason == wire.Absent || reason == wire.Never || reason == wire.LifecycleStopped
+	}
+	return j.Work.Replaces == "" && !slices.ContainsFunc(o.WaitsFor, isAway)
+}

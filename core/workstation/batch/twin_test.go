@@ -1,0 +1,56 @@
+package batch
+
+import (
+	"testing"
+
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/batch/orderspec"
+	"fleet.example/fleet/core/workstation/lookup"
+)
+
+func TestJobRepeatsOnlyTheSameCommand(t *testing.T) {
+	for name, c := range map[string]struct {
+		change func(*Job)
+		want   bool
+	}{
+		"identical":        {func(*Job) {}, true},
+		"a machine less":   {func(j *Job) { j.Machines = j.Machines[1:] }, true},
+		"another machine":  {func(j *Job) { j.Machines[0].ID = "web" }, false},
+		"a changed script": {func(j *Job) { j.Work.Script = []byte("false") }, false},
+		"another window":   {func(j *Job) { j.Work.Window = "02:00-04:00" }, false},
+		"a variable":       {func(j *Job) { j.Values.Env = map[string]wire.Exact{"V": "2"} }, false},
+	} {
+		job := Job{Work: orderspec.Work{Script: []byte("true")}, Machines: []lookup.Machine{{ID: "db1"}, {ID: "db2"}, {ID: "db3"}}}
+		earlier := Submission{Work: job.Work, Machines: []string{"db1", "db2"}, Missed: []wire.MachinePlace{{ID: "db3"}}}
+		earlier.Work.FilesSHA256 = "known only after the upload"
+		c.change(&job)
+		if got := job.repeats(&earlier); got != c.want {
+			t.Errorf("%s: got %t, want %t", name, got, c.want)
+		}
+	}
+}
+
+func TestOnlyOrdersThatCanRunOverlap(t *testing.T) {
+	waits := func(reason string) wire.OrderRecord {
+		return wire.OrderRecord{State: wire.OrderWaiting, WaitsFor: []string{reason}}
+	}
+	for name, c := range map[string]struct {
+		order    wire.OrderRecord
+		replaces string
+		want     bool
+	}{
+		"running":                  {order: wire.OrderRecord{State: wire.OrderRunning}, want: true},
+		"running, with --replaces": {order: wire.OrderRecord{State: wire.OrderRunning}, replaces: "job", want: true},
+		"silent":                   {order: wire.OrderRecord{State: wire.OrderRunning, Silent: true}},
+		"done":                     {order: wire.OrderRecord{State: wire.OrderDone}},
+		"not back yet":             {order: wire.OrderRecord{State: wire.OrderDone, Awaits: wire.AwaitsCheck}, want: true},
+		"tonight":                  {order: waits(wire.OrderOutsideWindow), want: true},
+		"tonight, with --replaces": {order: waits(wire.OrderOutsideWindow), replaces: "job"},
+		"a sleeping laptop":        {order: waits(wire.Absent)},
+	} {
+		job := Job{Work: orderspec.Work{Replaces: c.replaces}}
+		if got := job.mayOverlap(c.order); got != c.want {
+			t.Errorf("%s: got %t, want %t", name, got, c.want)
+		}
+	}
+}
