@@ -241,6 +241,7 @@ func (o *Order) Report(r *wire.OrderReport, now time.Time) (changed bool, events
 		if r.Code == wire.OrderOutsideWindow && o.Terms.Window.Known {
 			o.Blocker = "" // Explain names this reason for as long as it holds
 		}
+		o.Terms.Window = o.Terms.Window.withHold(o.Blocker != "", now)
 		if r.Code == wire.CodeClockSkew {
 			o.RetryAt = now.UTC().Add(wire.ClockSkewRetry)
 		}

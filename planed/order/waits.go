@@ -22,6 +22,14 @@ func Holds(queue []Entry) string {
 // Remember copies what a claim says about the machine into the Terms of its waiting orders: why it starts no orders,
 // whether its sessions block one, and its local time. It returns the entries that changed, which the store must write.
 func Remember(queue []Entry, c Claim, now time.Time) (changed []Entry) {
+	before := make([]Window, len(queue))
+	for i := range queue {
+		if e := &queue[i]; !e.Claimed {
+			before[i] = e.Terms.Window
+			e.Terms.Window = e.Terms.Window.after(c)
+		}
+	}
+	keepFirstSequence(queue, now) // a window may have moved
 	holds := c.Holds
 	held := heldBySessions(queue, c, now)
 	for i := range queue {
@@ -29,16 +37,30 @@ func Remember(queue []Entry, c Claim, now time.Time) (changed []Entry) {
 		if e.Claimed {
 			continue
 		}
-		if window := e.Terms.Window.after(c); e.Terms.Holds != holds || e.Terms.Window != window || e.Terms.AwaitsIdle != (i == held) {
+		if e.Terms.Window.Known && !now.Before(e.RetryAt) { // until RetryAt, the reason in the machine's report stands
+			e.Terms.Window = e.Terms.Window.withHold(i == held || heldByMachine(queue, e, c, now), now)
+		}
+		if e.Terms.Holds != holds || e.Terms.Window != before[i] || e.Terms.AwaitsIdle != (i == held) {
 			e.Terms.AwaitsIdle = i == held
-			e.Terms.Window = window
 			e.Terms.Holds = holds
 			changed = append(changed, *e)
 		}
 		holds = ""
 	}
-	keepFirstSequence(queue, now) // a window may have moved
 	return changed
+}
+
+// heldByMachine reports whether only a blocker or a running order keeps an order from starting. Waiting for the batch or
+// for an earlier release is part of the plan, and does not count.
+func heldByMachine(queue []Entry, own *Entry, c Claim, now time.Time) bool {
+	if own.Gate != "" || own.early(now) {
+		return false
+	}
+	i := slices.IndexFunc(queue, func(e Entry) bool { return e.Claimed && e.precedes(own, now) })
+	if i >= 0 {
+		return queue[i].Terms.Release == nil
+	}
+	return c.Refuses(own)
 }
 
 // heldBySessions returns the index of the order that would start if the machine had no sessions, or -1.
@@ -103,6 +125,9 @@ func (o *Order) Explain(queue []Entry, now time.Time) {
 		o.Waits = append(o.Waits, wire.OrderNotBefore)
 	} else if e.beforeItsTime(now) && !e.Terms.Window.unknown() {
 		o.Waits = append(o.Waits, wire.OrderOutsideWindow)
+	}
+	if e.beforeItsTime(now) && e.Terms.Window.missed(now) {
+		o.Waits = append(o.Waits, wire.OrderWindowMissed)
 	}
 	if e.RolledBack {
 		o.Waits = append(o.Waits, wire.OrderWaitsRollback)
@@ -180,7 +205,8 @@ func (o *Order) Overdue(now time.Time) bool {
 		return o.Code == wire.OrderSurvivors || (o.downloads() && o.Terms.Window.longClosed(now))
 	}
 	since := Later(o.SubmittedAt, o.Terms.NotBefore)
-	return o.StateAt(now) == wire.OrderWaiting && now.Sub(since) >= o.Terms.Window.stuckAfter(since)
+	isLate := o.Terms.Window.missed(now) || now.Sub(since) >= o.Terms.Window.stuckAfter(since)
+	return o.StateAt(now) == wire.OrderWaiting && isLate
 }
 
 // Stuck reports whether the order needs a user's attention: see wire.Overview.StuckOrders. An order that its batch

@@ -6,7 +6,7 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// missedWindows is the number of windows after which an order that still waits needs attention.
+// missedWindows is the number of windows after which an order that still waits needs attention, whatever the reason.
 const missedWindows = 3
 
 // Window is an order's daily window, with what the plane knows about its machine's local time.
@@ -19,6 +19,9 @@ type Window struct {
 	Daily  wire.DailyWindow `json:"daily"`
 	ShiftS int32            `json:"shift_s,omitempty"` // see wire.OrderClaim.DayShiftS
 	Known  bool             `json:"known,omitempty"`   // a claim has set ShiftS
+	// MissedAt is the end of an opening in which the machine was busy or blocked, in Unix seconds, or 0. Until that time, it is
+	// cleared if the machine becomes free. An older planed drops it.
+	MissedAt int64 `json:"missed_at,omitempty"`
 }
 
 // unknown reports whether there is a window, and the plane cannot tell when it opens.
@@ -42,7 +45,24 @@ func (w Window) after(c Claim) Window {
 	if w.Daily.IsZero() {
 		return w
 	}
-	return Window{Daily: w.Daily, ShiftS: c.DayShiftS, Known: true}
+	w.ShiftS = c.DayShiftS
+	w.Known = true
+	return w
+}
+
+// missed reports whether the window has closed while the machine was busy or blocked.
+func (w Window) missed(now time.Time) bool { return w.MissedAt != 0 && now.Unix() >= w.MissedAt }
+
+// withHold returns the window after recording whether the machine itself keeps the order from starting.
+func (w Window) withHold(held bool, now time.Time) Window {
+	if !w.Known || w.missed(now) {
+		return w
+	}
+	w.MissedAt = 0
+	if held && w.opensIn(now) == 0 {
+		w.MissedAt = now.Add(w.Daily.ClosesIn(w.local(now))).Unix()
+	}
+	return w
 }
 
 // stuckAfter returns how long an order may wait, starting at "since", before it needs attention. With a window, that is

@@ -98,3 +98,46 @@ func TestReplacementPassesOnlyItsOwnHealthHold(t *testing.T) { // R53
 		}
 	}
 }
+
+func TestWindowIsMissedOnlyIfTheMachineHeldTheOrder(t *testing.T) {
+	idle, session, fullDisk := Claim{Idle: true}, Claim{}, Claim{Idle: true, Holds: "disk_floor"}
+	for name, c := range map[string]struct {
+		claims  map[int]Claim // by the hour; the window is open from 2 to 4
+		gate    string
+		running *Terms
+		want    bool
+	}{
+		"a forgotten session":           {claims: map[int]Claim{3: session}, want: true},
+		"a blocker":                     {claims: map[int]Claim{3: fullDisk}, want: true},
+		"a hung order":                  {claims: map[int]Claim{3: session}, running: &Terms{}, want: true},
+		"a session that ended too late": {claims: map[int]Claim{3: session, 5: idle}, want: true},
+		"a session that ended in time":  {claims: map[int]Claim{2: session, 3: idle}},
+		"a session outside the window":  {claims: map[int]Claim{1: session, 5: session}},
+		"no slot":                       {claims: map[int]Claim{3: session}, gate: wire.OrderWaitsPlace},
+		"a canary":                      {claims: map[int]Claim{3: fullDisk}, gate: wire.OrderWaitsCanary},
+		"an earlier release":            {claims: map[int]Claim{3: {Holds: wire.CodeOrderAlone}}, running: &Terms{Release: &wire.ReleaseMark{}}},
+	} {
+		at := func(hour int) time.Time { return time.Date(2027, 1, 1, hour, 0, 0, 0, time.UTC) }
+		o := Order{Number: 2, State: wire.OrderWaiting, Alone: true, SubmittedAt: at(0), ExpiresAt: at(100), Waits: []string{wire.OrderOutsideWindow}}
+		o.Terms.Window.Daily = "02:00-04:00"
+		queue := []Entry{o.Entry()}
+		queue[0].Gate = c.gate
+		if c.running != nil {
+			queue = append(queue, Entry{Number: 1, ID: "first", Claimed: true, Terms: *c.running})
+		}
+		for hour := range 7 {
+			if claim, ok := c.claims[hour]; ok {
+				claim.Have = []string{"first"}
+				for _, e := range Remember(queue, claim, at(hour)) {
+					o.Terms = e.Terms
+				}
+				if again := Remember(queue, claim, at(hour).Add(1500*time.Millisecond)); len(again) > 0 {
+					t.Errorf("%s: repeating a claim causes a write", name)
+				}
+			}
+			if got := o.Stuck(&wire.Machine{Presence: wire.Present}, at(hour)); got != (c.want && hour >= 4) {
+				t.Errorf("%s: at %d o'clock, stuck is %t", name, hour, got)
+			}
+		}
+	}
+}

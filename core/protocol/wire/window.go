@@ -12,6 +12,9 @@ import (
 // OrderOutsideWindow is the reason why an order waits for its DailyWindow.
 const OrderOutsideWindow = "outside_window"
 
+// OrderWindowMissed accompanies OrderOutsideWindow if a window has closed while the machine was busy or blocked.
+const OrderWindowMissed = "window_missed"
+
 const (
 	minutesPerDay = 24 * 60
 	maxWindowText = 100

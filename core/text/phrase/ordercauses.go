@@ -67,6 +67,8 @@ func WaitStep(o wire.OrderRecord, reason, machine string) remedy.Step {
 		return remedy.Look("the order is scheduled to start later")
 	case wire.OrderOutsideWindow:
 		return remedy.Look("the order starts in its maintenance window, " + o.Window.String())
+	case wire.OrderWindowMissed:
+		return remedy.Look("it missed a window because the machine was busy or blocked; to look for a forgotten session", "sessions", machine, "--running")
 	case wire.Absent, wire.Never, wire.LifecycleStopped, wire.OrderWaitsBoot, wire.OrderShuttingDown:
 		return remedy.Look("the order will start when the machine is back online; to see its state", "show", machine)
 	case wire.CodeDraining:
