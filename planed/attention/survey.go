@@ -191,6 +191,9 @@ func (s Survey) FailedBatches(ctx context.Context, from Rows) (orders int, batch
 		if o.LacksFiles {
 			b.LackFiles++
 		}
+		if o.Voided() {
+			b.Voided++
+		}
 		if o.Retrying {
 			b.Retrying++
 		}

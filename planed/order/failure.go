@@ -15,11 +15,18 @@ import (
 func (o *Order) WentWrong(now time.Time) bool {
 	stopped := o.Code == wire.OrderStopped || o.Code == wire.OrderKilled ||
 		(o.Terms.Stop == wire.StopAccepted && (o.Code == wire.OrderUndone || o.Code == wire.OrderUnverified))
-	return o.LacksFiles || (o.Failed(now) && !stopped)
+	mustRepeat := o.Voided() && !o.Terms.Relay && o.Terms.Release == nil // a sync repeats the orders of a release
+	return o.LacksFiles || mustRepeat || (o.Failed(now) && !stopped)
 }
 
+// Voided reports whether a restore, or the recovery from a rollback, has cancelled the order. Only a user knows whether it
+// should still run.
+func (o *Order) Voided() bool { return wire.OrderVoided(o.State, o.Code) }
+
 // CannotGoWrong reports whether the order has ended without a failure, and no late report can change that. It needs no Terms.
-func (o *Order) CannotGoWrong() bool { return o.final() && !o.Failed(o.EndedAt) && !o.LacksFiles }
+func (o *Order) CannotGoWrong() bool {
+	return o.final() && !o.Failed(o.EndedAt) && !o.LacksFiles && !o.Voided()
+}
 
 // OutdatedOn reports whether the order's result no longer matters, because its machine is deleted, or has installed the
 // order's version or a later one since. The row can be nil.

@@ -310,7 +310,9 @@ func (o *Order) Report(r *wire.OrderReport, now time.Time) (changed bool, events
 			o.StartedAt = cmp.Or(o.ClaimedAt, now.UTC()) // after a restore, the claim can be lost too
 		}
 	}
-	o.Terms.Resolved = false // nobody has seen this result
+	if !wire.OrderVoided(state, code) {
+		o.Terms.Resolved = false // nobody has seen this result
+	}
 	return true, o.end(state, code, "machine:"+o.Machine, now)
 }
 

@@ -237,7 +237,8 @@ func (l orderList) eachOfPlane(ctx context.Context, visit func(o wire.OrderRecor
 			l.finder.Store.Forget()
 			local = l.finder.Store.Records()
 		}
-		wentWrong := o.Failed() || (l.filter.Unresolved && o.Warning == wire.OrderFetchFailed)
+		isIncomplete := o.Warning == wire.OrderFetchFailed || wire.OrderVoided(o.State, o.Code)
+		wentWrong := o.Failed() || (l.filter.Unresolved && isIncomplete)
 		if (l.machines != nil && !l.machines[o.Machine]) || (l.filter.Failed && !wentWrong) {
 			return nil
 		}

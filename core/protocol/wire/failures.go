@@ -34,6 +34,7 @@ type FailedBatch struct {
 	Retrying   int            `json:"retrying,omitempty"`    // how many of the orders have a retry on its way
 	NotAllowed int            `json:"not_allowed,omitempty"` // how many were refused with OrderNotAllowed
 	LackFiles  int            `json:"lack_files,omitempty"`  // how many have succeeded with the warning OrderFetchFailed
+	Voided     int            `json:"voided,omitempty"`      // how many were cancelled by a restore: see OrderVoided
 	First      []MachinePlace `json:"first"`                 // up to OverviewNames of the machines
 	EndedAt    Time           `json:"ended_at"`              // of the latest failure
 }

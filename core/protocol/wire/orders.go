@@ -274,6 +274,11 @@ const (
 // Settled reports whether the order has ended, and the plane awaits nothing more from its machine.
 func (o *OrderRecord) Settled() bool { return OrderEnded(o.State) && o.Awaits == "" }
 
+// OrderVoided reports whether a state and a code mean that a restore, or the recovery from a rollback, cancelled an order.
+func OrderVoided(state, code string) bool {
+	return state == OrderCancelled && (code == OrderPlaneRestored || code == OrderNotRun)
+}
+
 // MayHaveRun reports whether a restore has ended the order, and its machine has not said what became of it.
 func (o *OrderRecord) MayHaveRun() bool { return o.Code == OrderPlaneRestored }
 

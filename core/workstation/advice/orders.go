@@ -73,6 +73,10 @@ func (f *Facts) failedBatch(b wire.FailedBatch) []remedy.Step {
 		show.Text += fmt.Sprintf("; %d of them failed only because --fetch files are missing, which a retry does not fetch", b.LackFiles)
 	}
 	retry := remedy.Fix("after fixing the cause", "order", "retry", name).By(f.Caller.member())
+	if b.Voided > 0 {
+		show.Text += ", cancelled because the plane was restored or rolled back"
+		retry.Text = "if it should still run"
+	}
 	isLatest := func(r planner.Summary) bool {
 		return r.Problem == nil && r.Latest != nil && r.Latest.State != history.Good && strings.HasSuffix(r.Latest.Batch, ":"+b.ID)
 	}

@@ -80,7 +80,7 @@ func (t *tx) resolveFailuresBefore(success *order.Order, now time.Time) error {
 	for _, o := range earlier {
 		counts := person.person("").Role != wire.RoleLimited || o.Submitter == success.Submitter
 		updates := o.BringsUpToDate() && o.Terms.Kind == success.Terms.Kind
-		unresolved := o.Failed(now) && !o.Terms.Resolved
+		unresolved := (o.Failed(now) || o.Voided()) && !o.Terms.Resolved
 		if counts && (updates || wire.Corrects(success.Terms.Batch, o.Terms.Batch)) && unresolved {
 			o.Terms.Resolved = true
 			t.putRecords(o)

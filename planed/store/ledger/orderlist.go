@@ -145,7 +145,7 @@ const minCandidates = 64
 
 func (q *orderSearch) matches(o *order.Order) bool {
 	allows := func(want, have string) bool { return want == "" || want == have }
-	failed := o.Failed(q.Now) || (q.OrLacksFiles && o.LacksFiles)
+	failed := o.Failed(q.Now) || (q.OrLacksFiles && o.LacksFiles) || (q.Unresolved && o.Voided())
 	return allows(q.Machine, o.Machine) && allows(q.ID, o.GivenID()) && allows(q.State, o.StateAt(q.Now)) &&
 		(!q.Failed || failed) &&
 		(q.EndedSince.IsZero() || (wire.OrderEnded(o.StateAt(q.Now)) && !cmp.Or(o.EndedAt, o.ExpiresAt).Before(q.EndedSince)))

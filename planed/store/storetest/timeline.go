@@ -53,5 +53,12 @@ func rollbackHoldsOlderOrders(t *testing.T, f Fixture) {
 	if timeline, err := r.s.Timeline(t.Context()); timeline.Rollback != nil || err != nil {
 		t.Errorf("the rollback is still unresolved: %+v, %v", timeline.Rollback, err)
 	}
+	r.unresolved(wire.KindUpkeep, "claimed", "plain")
+	notRun := &wire.OrderReport{State: wire.OrderRefused, Code: wire.OrderNotRun}
+	r.report(plain, "plain", notRun)
+	r.unresolved(wire.KindUpkeep, "claimed", "plain")
+	r.dismisses(wire.Dismissal{All: true}, Owner, 3)
+	r.report(uninstall, wire.KindUpkeep, notRun)
+	r.unresolved()
 	clean(t, r.s)
 }
