@@ -28,7 +28,8 @@ again. When the plane notices, it holds the existing orders until you run this c
 As planed restore does, this replays the lost removals and locks from a copy of the audit log,
 and requests undone rotations again. By default, it uses the file that serve --audit-sink set
 aside on this host. It then cancels the held orders, and invalidates all sessions and
-invitations. The plane can keep running.`,
+invitations. The plane can keep running. If you find a more complete log later, run the command
+again with --replay-audit.`,
 		Flags: append(command.JSONFlags(false), dataFlag(),
 			command.String(&opts.replayAudit, "replay-audit", "", "read the audit log from before the rollback from `FILE`"),
 			command.Bool(&opts.acceptLostDeletions, "accept-lost-deletions", "recover without a copy of the audit log")),
@@ -63,7 +64,7 @@ func printRecovered(out *command.Text, r *restore.Report) error {
 	line("backup", "the state that the store returned to; the lost audit log reached at least entry %d", r.LostEntry)
 	printLosses(r, line)
 	if r.Replayed != nil && r.Replayed.Until.Seq < r.LostEntry {
-		line("incomplete", "the log ends before entry %d, so repeat any later removals, locks and rotations", r.LostEntry)
+		line("incomplete", "the log ends before entry %d; run this command again with --replay-audit and a complete copy, or repeat any later removals, locks and rotations", r.LostEntry)
 	}
 	line("next", "users must log in again and run fleet audit verify --reset once")
 	return flush()

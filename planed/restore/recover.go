@@ -8,6 +8,7 @@ import (
 	"io"
 	"io/fs"
 	"os"
+	"slices"
 	"sort"
 	"time"
 
@@ -33,15 +34,14 @@ const (
 )
 
 // Recover resolves a rollback of the store, which may be in use. It changes nothing until it has verified the whole log. It
-// clears the rollback last, so it can be repeated after an interruption.
+// clears the rollback last, so it can be repeated after an interruption. After that, it still accepts a more complete log.
 func Recover(ctx context.Context, st store.Store, from Recovery, now time.Time) (*Report, error) {
 	timeline, err := st.Timeline(ctx)
 	if err != nil {
 		return nil, err
 	}
 	if timeline.Rollback == nil {
-		return nil, fault.New(fault.Refused, wire.CodeConflict, "the plane has no unresolved rollback").
-			WithHint("if you rolled the store back, run fleet overview on a workstation that made a change shortly before, so that the plane notices")
+		return replayRest(ctx, st, from, timeline, now)
 	}
 	report := &Report{Schema: Schema, LostEntry: timeline.Rollback.LostEntry}
 	if !from.Accept {
@@ -49,7 +49,7 @@ func Recover(ctx context.Context, st store.Store, from Recovery, now time.Time) 
 		if err != nil {
 			return nil, err
 		}
-		if err := replayInPlace(ctx, st, lost, report, now); err != nil {
+		if err := replayInPlace(ctx, st, lost, 0, report, now); err != nil {
 			return nil, err
 		}
 	}
@@ -59,6 +59,34 @@ func Recover(ctx context.Context, st store.Store, from Recovery, now time.Time) 
 	}
 	report.setVoided(voided)
 	return report, err
+}
+
+var errNoRollback = fault.New(fault.Refused, wire.CodeConflict, "the plane has no unresolved rollback").
+	WithHint("if you rolled the store back, run fleet overview on a workstation that made a change shortly before, so that the plane notices")
+
+// replayRest replays the lost entries that a finished recovery did not have. It cancels no order and invalidates no login.
+func replayRest(ctx context.Context, st store.Store, from Recovery, timeline store.Timeline, now time.Time) (*Report, error) {
+	if from.Log == nil || timeline.Epoch == 0 {
+		return nil, errNoRollback
+	}
+	lost, err := readLost(ctx, st, from.Log, from.LogName)
+	if err != nil {
+		return nil, err
+	}
+	later, err := changesSince(ctx, st, lost)
+	if err != nil {
+		return nil, err
+	}
+	if !later[change{"plane.recover", "plane"}] {
+		return nil, errNoRollback
+	}
+	done := slices.IndexFunc(lost, func(e wire.AuditEntry) bool { return audit.Head(e) == timeline.Replayed }) + 1
+	last := lost[len(lost)-1]
+	if last.Seq <= timeline.Replayed.Seq {
+		return nil, fault.New(fault.Refused, wire.CodeConflict, "the plane has no unresolved rollback, and has already replayed up to entry %d", timeline.Replayed.Seq)
+	}
+	report := &Report{Schema: Schema, LostEntry: last.Seq}
+	return report, replayInPlace(ctx, st, lost, done, report, now)
 }
 
 // lostEntries returns at least one entry. It reads the preserved logs that are on this host, unless there is a Log.
@@ -130,22 +158,23 @@ func readLost(ctx context.Context, st rollback.Log, log io.Reader, name string) 
 	return tail, nil
 }
 
-// overriddenBy maps an action to the later action that its replay must not undo. Token names are unique, so a later token with
+// overriddenBy maps an action to the later action that its replay must not undo. Names are unique, so a later token or user with
 // the same name proves that the deleted one is gone.
 var overriddenBy = map[string]string{"person.unlock": "person.lock", "person.role": "person.role", "machine.transfer": "machine.transfer",
-	"token.delete": "token.create"}
+	"token.delete": "token.create", "person.remove": "person.create"}
 
 // change identifies the audit entries with one action and subject.
 type change struct{ action, subject string }
 
-func replayInPlace(ctx context.Context, st store.Store, lost []wire.AuditEntry, r *Report, now time.Time) error {
+// replayInPlace replays the lost entries, except for the first "done" of them.
+func replayInPlace(ctx context.Context, st store.Store, lost []wire.AuditEntry, done int, r *Report, now time.Time) error {
 	r.Head = wire.AuditHead{Seq: lost[0].Seq - 1, Hash: lost[0].Prev}
-	later, err := changesAfter(ctx, st, r.Head.Seq)
+	later, err := changesSince(ctx, st, lost)
 	if err != nil {
 		return err
 	}
 	p := newReplay(st, r)
-	for _, e := range lost {
+	for _, e := range lost[done:] {
 		if later[change{overriddenBy[e.Action], e.Subject}] {
 			p.not(e, "it would undo a change that was made after the rollback")
 		} else if err := p.apply(ctx, e); err != nil {
@@ -153,18 +182,35 @@ func replayInPlace(ctx context.Context, st store.Store, lost []wire.AuditEntry, 
 		}
 	}
 	last := lost[len(lost)-1]
-	r.Replayed.Entries = len(lost)
+	r.Replayed.Entries = len(lost) - done
 	r.Replayed.Until = audit.Head(last)
 	r.Replayed.At = new(wire.Time(last.At))
-	return p.finish(ctx, now)
+	if err := p.finish(ctx, now); err != nil {
+		return err
+	}
+	return st.NoteReplayed(ctx, audit.Head(last))
 }
 
-func changesAfter(ctx context.Context, st rollback.Log, seq uint64) (map[change]bool, error) {
+// changesSince returns the changes that were made after the rollback. It leaves out those of an earlier replay, which have the
+// time of their lost entry.
+func changesSince(ctx context.Context, st rollback.Log, lost []wire.AuditEntry) (map[change]bool, error) {
+	type timedChange struct {
+		change
+		at int64
+	}
+	timed := func(e wire.AuditEntry) timedChange { return timedChange{change{e.Action, e.Subject}, e.At.UnixMilli()} }
+	wasLost := map[timedChange]bool{}
+	for _, e := range lost {
+		wasLost[timed(e)] = true
+	}
+	seq := lost[0].Seq - 1
 	changes := map[change]bool{}
 	for {
 		page, err := st.Audit(ctx, store.AuditFilter{After: seq, Limit: logPage})
 		for _, e := range page.Entries {
-			changes[change{e.Action, e.Subject}] = true
+			if !wasLost[timed(e)] {
+				changes[change{e.Action, e.Subject}] = true
+			}
 			seq = e.Seq
 		}
 		if err != nil || len(page.Entries) < logPage {

@@ -32,7 +32,7 @@ func TestReplayInPlaceDoesNotUndoLaterChanges(t *testing.T) {
 	head, _ := st.AuditHead(t.Context())
 	unlock := wire.AuditEntry{Seq: head.Seq, Actor: "person:dana", Action: "person.unlock", Subject: "person:mo"}
 	var report Report
-	if err := replayInPlace(t.Context(), st, []wire.AuditEntry{unlock}, &report, now); err != nil {
+	if err := replayInPlace(t.Context(), st, []wire.AuditEntry{unlock}, 0, &report, now); err != nil {
 		t.Fatal(err)
 	}
 	persons, _, _ := st.Persons(t.Context(), now)
@@ -45,7 +45,7 @@ func TestReplayInPlaceDoesNotUndoLaterChanges(t *testing.T) {
 		t.Fatal(err)
 	}
 	deletion := wire.AuditEntry{Seq: head.Seq, Actor: "person:dana", Action: "token.delete", Subject: "token:ci"}
-	if err := replayInPlace(t.Context(), st, []wire.AuditEntry{deletion}, &report, now); err != nil {
+	if err := replayInPlace(t.Context(), st, []wire.AuditEntry{deletion}, 0, &report, now); err != nil {
 		t.Fatal(err)
 	}
 	if len(report.Replayed.Tokens) != 0 {

@@ -3,6 +3,8 @@ package store
 import (
 	"context"
 	"time"
+
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 // Timeline records the breaks in a store's history. Package rollback explains it.
@@ -10,6 +12,8 @@ type Timeline struct {
 	// Epoch is the time of the last restore or noticed rollback, in Unix milliseconds, or 0. It only grows.
 	Epoch    int64     `json:"epoch,omitempty"`
 	Rollback *Rollback `json:"rollback,omitempty"` // nil unless one is unresolved
+	// Replayed is the last lost entry that was replayed for the latest rollback.
+	Replayed wire.AuditHead `json:"replayed,omitzero"`
 }
 
 // Rollback is an unresolved rollback of the store.
@@ -37,4 +41,6 @@ type Timelines interface {
 	// ResolveRollback voids the held orders, and all sessions, invitations and approvals. It returns ErrChanged, and leaves the
 	// rollback unresolved, if the store is no longer in the given epoch.
 	ResolveRollback(ctx context.Context, epoch int64, actor string, now time.Time) (Voided, error)
+	// NoteReplayed sets Timeline.Replayed.
+	NoteReplayed(ctx context.Context, last wire.AuditHead) error
 }

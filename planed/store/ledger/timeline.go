@@ -54,6 +54,7 @@ func (s *Ledger) NoteRollback(ctx context.Context, e store.Evidence, now time.Ti
 		}
 		if isNew {
 			timeline.Epoch = max(e.Epoch+1, now.UnixMilli())
+			timeline.Replayed = wire.AuditHead{}
 			r.LastOrder = t.Counter(Orders)
 			detail := map[string]string{"lost_entry": strconv.FormatUint(e.Entry, 10), "witness": e.Witness}
 			t.Append(audit.Event{At: now, Actor: "plane", Action: "plane.rollback", Subject: "plane", Detail: detail})
@@ -95,6 +96,18 @@ func (s *Ledger) ResolveRollback(ctx context.Context, epoch int64, actor string,
 		timeline.Rollback = nil
 		t.Put(PlaneFacts, []byte(timelineKey), mustJSON(timeline))
 		return voided, t.Append(audit.Event{At: now, Actor: actor, Action: "plane.recover", Subject: "plane"})
+	})
+}
+
+// NoteReplayed implements store.Timelines.
+func (s *Ledger) NoteReplayed(ctx context.Context, last wire.AuditHead) error {
+	return s.backend.Update(ctx, func(t Tx) error {
+		timeline, err := timelineOf(t)
+		if err != nil {
+			return err
+		}
+		timeline.Replayed = last
+		return t.Put(PlaneFacts, []byte(timelineKey), mustJSON(timeline))
 	})
 }
 
