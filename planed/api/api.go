@@ -165,7 +165,8 @@ type call struct {
 	old      bool          // the request was sent to a plane URL that is being retired
 	machine  bool          // the request was assigned to machineClass
 
-	receipts *rollback.Watch // set if the caller's receipt was judged, so that it may get a new one
+	receipts     *rollback.Watch // set if the caller's receipt was judged, so that it may get a new one
+	freshReceipt bool            // the new receipt must cover the latest change
 
 	made []byte // buffer for the answer to a check
 }

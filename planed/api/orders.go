@@ -327,6 +327,7 @@ func (a *API) claimOrder(c *call) error {
 	if err := standing(did.Standing, from.Machine); err != nil {
 		return err
 	}
+	c.freshReceipt = did.NeedsReceipt
 	out := wire.OrderOffer{More: did.More, NextS: did.Next.Seconds(), Batches: true, Stops: did.Stops, Recalls: did.Recalls}
 	if did.Order == nil && len(did.Stops) == 0 {
 		a.metrics.orders.emptyClaims.Inc()

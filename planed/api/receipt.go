@@ -27,7 +27,7 @@ func (c *call) giveReceipt() {
 		return
 	}
 	issue := c.receipts.Receipt
-	if c.who.Kind != "" && c.r.Method != http.MethodGet {
+	if c.freshReceipt || (c.who.Kind != "" && c.r.Method != http.MethodGet) {
 		issue = c.receipts.Refresh
 	}
 	if text, err := issue(c.ctx()); err == nil && text != c.r.Header.Get(wire.HeaderReceipt) {

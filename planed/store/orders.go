@@ -50,6 +50,8 @@ type OrderOffer struct {
 	Next     time.Duration        // how long the machine should wait before it polls for orders again
 	Stops    []wire.SealedStop    // if there are any, Order is nil
 	Recalls  []wire.OrderRecall
+	// NeedsReceipt means that an order of the machine was cancelled, which its next receipt must cover.
+	NeedsReceipt bool
 }
 
 // OrderResult is the result for one order of SubmitBatch or StopOrders. It has either an order or an error.

@@ -231,6 +231,7 @@ func (s *Ledger) claimOrder(t *tx, r *machine.Row, req store.MachineRequest, c o
 	if out.Recalls, dropped, err = t.recalls(r.ID, c); err != nil {
 		return err
 	}
+	out.NeedsReceipt = dropped
 	if !changed && !acknowledged && !dropped {
 		return nil
 	}

@@ -252,7 +252,7 @@ func (s *Ledger) putOrder(t *tx, o *order.Order, events ...audit.Event) error {
 	if o.Code == wire.OrderReplaced {
 		t.unlistVersion(o.Number, o.Terms)
 	}
-	if was && o.MayHaveRun() {
+	if was && (o.MayHaveRun() || needsWitness(o)) {
 		t.Put(Recalls, open, []byte(o.ID))
 	}
 	if o.Terms.Stop == wire.StopSent {

@@ -11,6 +11,12 @@ import (
 // A restore ends every unfinished order, although some have run since the backup. The table Recalls lists them until
 // their machines have answered. A machine's checks announce its records there like waiting orders.
 
+// needsWitness reports whether a rollback of the store would revive an ended order without its machine's knowledge. Such an order
+// is listed in Recalls too. That causes one claim, which drops the record and gives the machine a fresh receipt (R55).
+func needsWitness(o *order.Order) bool {
+	return o.State == wire.OrderCancelled && o.Code != wire.OrderMachineDeleted && !o.Terms.Relay
+}
+
 // recalled returns the numbers of the first orders about which a machine has yet to be asked.
 func recalled(t Reader, machine string) (numbers []uint64, err error) {
 	err = t.Scan(Recalls, Range{Prefix: []byte(machine)}, func(k, _ []byte) error {
@@ -34,8 +40,8 @@ func EachRecalled(t Reader, f func(machine string)) error {
 	})
 }
 
-// recalls returns the questions for a machine. It drops those that the agent cannot answer, and those that a planed
-// without this table has settled.
+// recalls returns the questions for a machine. It drops those that the agent cannot answer, and those that need
+// no answer.
 func (t *tx) recalls(machine string, c order.Claim) (asked []wire.OrderRecall, dropped bool, err error) {
 	numbers, err := recalled(t, machine)
 	if err != nil {

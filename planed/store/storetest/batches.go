@@ -52,6 +52,7 @@ func runBatches(t *testing.T, fresh func(t *testing.T) Fixture) {
 		{"StopTravelsUntilAcknowledged", stopTravelsUntilAcknowledged},
 		{"SmallBatchInvitesMachine", smallBatchInvitesMachine},
 		{"MachineThatWaitsLongOnlyChecks", machineThatWaitsLongOnlyChecks},
+		{"CancelledOrderCausesOneClaim", cancelledOrderCausesOneClaim},
 		{"OrderOutsideItsWindowIsOutOfTheWay", orderOutsideItsWindowIsOutOfTheWay},
 		{"OrderForLaterIsAnnouncedInItsLastMinute", orderForLaterIsAnnouncedInItsLastMinute},
 		{"BlockedMachineOnlyChecks", blockedMachineOnlyChecks},

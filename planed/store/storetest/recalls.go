@@ -54,3 +54,23 @@ func machinesSayWhatRanBeforeRestore(t *testing.T, f Fixture) { // R38
 	r.is(wire.BatchDone, "cancelled:4 done:1")
 	clean(t, r.s)
 }
+
+func cancelledOrderCausesOneClaim(t *testing.T, f Fixture) { // R45, R55
+	r := newRollout(t, f, 1, wire.Pacing{})
+	b := r.boxes[0]
+	r.single(b, "night", Owner, func(o *wire.OrderSubmission) { o.NotBefore.Time = Base.Add(time.Hour) })
+	r.wantAnnounced(b, false)
+	if _, err := r.s.CancelOrder(t.Context(), b.ID, "night", "", Owner, r.now); err != nil {
+		t.Fatal(err)
+	}
+	for _, want := range []bool{true, false} {
+		r.wantAnnounced(b, want)
+		if got := r.tell(b).Orders; got != want {
+			t.Errorf("a check-in announces a claim: %t, want %t", got, want)
+		}
+		if offer := r.offer(b, order.Claim{Idle: true, Recalls: true}); offer.NeedsReceipt != want || len(offer.Recalls) > 0 {
+			t.Errorf("a claim gets %+v, want NeedsReceipt %t and no question", offer, want)
+		}
+	}
+	clean(t, r.s)
+}
