@@ -53,6 +53,8 @@ func TestRollbackIsNoticedAndReplayed(t *testing.T) {
 	}
 	stolen := p.newBox()
 	stolen.admit(p.client(session), "stolen")
+	retired := p.newBox()
+	retired.admit(p.client(session), "retired")
 	backup := filepath.Join(t.TempDir(), "backup.db")
 	if _, errOut, exit := planed(t, "backup", "--data", p.dir, backup); exit != 0 {
 		t.Fatal(errOut)
@@ -76,6 +78,10 @@ func TestRollbackIsNoticedAndReplayed(t *testing.T) {
 	}
 	workstation.Close()
 	survivor := p.auditCopy(p.client(session), "audit.jsonl")
+	if _, err := p.client(session).Delete(t.Context(), retired.id); err != nil {
+		t.Fatal(err)
+	}
+	complete := p.auditCopy(p.client(session), "complete.jsonl")
 	p.term()
 	if err := os.WriteFile(storeFile, snapshot, 0o600); err != nil {
 		t.Fatal(err)
@@ -101,6 +107,15 @@ func TestRollbackIsNoticedAndReplayed(t *testing.T) {
 	}
 	if session = p.session(t, key); isReported() {
 		t.Error("the rollback is still reported after the recovery")
+	}
+	recoverWith(fault.Refused, "already replayed", "--replay-audit", survivor)
+	recoverWith(0, "deleted      "+retired.id, "--replay-audit", complete)
+	if status, _, _ := retired.check(running); status != http.StatusGone {
+		t.Errorf("after the complete log, the deleted machine gets status %d, want 410", status)
+	}
+	recoverWith(fault.Refused, "already replayed", "--replay-audit", complete)
+	if isReported() { // this also shows that the new login is still valid
+		t.Error("the complete log counts as a rollback")
 	}
 
 	p.term()

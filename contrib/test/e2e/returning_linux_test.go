@@ -122,8 +122,8 @@ func (b devBox) crashRelay() {
 	b.nothing(b.h, "dana", fmt.Sprintf("ps -o comm= -p %d", relay.PID))
 }
 
-func (b devBox) expireLogin() {
-	b.sys("sh", "-c", `sed -i 's/\("session_expires": *"\)..../\12001/' "$0"/home/.local/state/fleet/planes/*/plane.json`, b.dir)
+func (w *world) expireLogin() {
+	w.shell(`sed -i 's/\("session_expires": *"\)..../\12001/' home/.local/state/fleet/planes/*/plane.json`, "")
 }
 
 func (b devBox) renewsRelayAndLogin() {
