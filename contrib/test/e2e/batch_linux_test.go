@@ -87,11 +87,13 @@ func (w *world) patchesPair(h *lab.Host, page, a, b string) {
 	system.bin = "/bin"
 
 	w.sh(h, "root", "install -m 666 /dev/null /tmp/patched; touch /tmp/broken")
-	if r := system.run("sh", script); r.exit == 0 {
+	if r := system.run("sh", script, "pairs-1"); r.exit == 0 {
 		w.t.Errorf("the script ignores a failed patch: %s", r)
 	}
 	w.sh(h, "root", "rm /tmp/broken")
-	system.must("sh", script)
+	for range 2 {
+		system.must("sh", script, "pairs-2")
+	}
 	if got, want := strings.Fields(w.sh(h, "root", "cat /tmp/patched")), []string{a, a, b}; !slices.Equal(got, want) {
 		w.t.Errorf("the patch has run on %q, want %q", got, want)
 	}
