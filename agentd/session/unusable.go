@@ -46,7 +46,7 @@ func (m *Manager) Unusable() *wire.Blocker {
 		if MayLackTasks(e.why) {
 			f.Remedy = shim.TaskLimitHint
 		}
-		if _, err := os.Stat(fapolicyd.PIDFile); err == nil && fapolicyd.MayHaveCaused(f.Detail) {
+		if fapolicyd.IsRunning() && fapolicyd.MayHaveCaused(f.Detail) {
 			f.Remedy = fapolicyd.Hint(filepath.Dir(m.Dir))
 		}
 		return f

@@ -107,7 +107,7 @@ func judgeSELinux(login, env, scope string) (status, detail, remedy string) {
 }
 
 func runsFapolicyd(ctx context.Context, conn *ssh.Conn) bool {
-	r, err := conn.ReadOnly(ctx, hostshell.Script{Body: `[ -e "$1" ]`, Args: []string{fapolicyd.PIDFile}})
+	r, err := conn.ReadOnly(ctx, hostshell.Script{Body: `[ -e "$1" ] || [ -L "$2" ]`, Args: []string{fapolicyd.PIDFile, fapolicyd.UnitLink}})
 	return err == nil && r.Exit == 0
 }
 

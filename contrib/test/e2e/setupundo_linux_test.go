@@ -81,4 +81,6 @@ func TestFapolicydIsNamedWithItsRule(t *testing.T) {
 	}
 	w.sh(h, "root", "touch /run/fapolicyd.pid")
 	w.shows("allow perm=any all : dir=/home/dana/", test...)
+	w.sh(h, "root", "rm /run/fapolicyd.pid; systemd-run --unit fapolicyd sleep infinity") // version 2 hides its PID file
+	w.shows("allow perm=any all : dir=/home/dana/", test...)
 }

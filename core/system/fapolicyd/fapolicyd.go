@@ -3,13 +3,26 @@
 package fapolicyd
 
 import (
+	"os"
 	"strings"
 
 	"fleet.example/fleet/core/text/printable"
 )
 
-// PIDFile exists while fapolicyd runs. Only root can read the rules, so other accounts cannot tell what they allow.
-const PIDFile = "/run/fapolicyd.pid"
+// One of these paths exists while fapolicyd runs. Only root can read the rules, so other accounts cannot tell what they allow.
+const (
+	// PIDFile is for version 1. Version 2 keeps it in a directory that other accounts cannot search.
+	PIDFile = "/run/fapolicyd.pid"
+	// UnitLink is a dangling symlink that systemd keeps while the unit is active.
+	UnitLink = "/run/systemd/units/invocation:fapolicyd.service"
+)
+
+// IsRunning reports whether fapolicyd runs on this host.
+func IsRunning() bool {
+	_, pidErr := os.Lstat(PIDFile)
+	_, unitErr := os.Lstat(UnitLink)
+	return pidErr == nil || unitErr == nil
+}
 
 // MayHaveCaused reports whether the text of an error looks like a denial.
 func MayHaveCaused(failure string) bool {
