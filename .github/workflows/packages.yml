@@ -27,7 +27,7 @@ jobs:
         env:
           FLEET_RELEASE_KEY: ${{ secrets.FLEET_RELEASE_KEY }}
           DOWNLOAD_URL: ${{ github.server_url }}/${{ github.repository }}/releases/download/${{ github.ref_name }}
-      - name: keep only the native packages, so that the archives and their checksums come from one job
+      - name: keep only the native packages, so that the archives and the formula come from one job
         if: runner.arch != 'X64'
         run: find dist -type f ! -name '*.deb' ! -name '*.rpm' -delete
       - uses: actions/upload-artifact@v6
@@ -39,6 +39,7 @@ jobs:
     needs: packages
     runs-on: ubuntu-24.04
     timeout-minutes: 15
+    environment: release
     permissions:
       contents: write
     steps:
@@ -47,6 +48,16 @@ jobs:
           pattern: packages-*
           path: dist
           merge-multiple: true
+      - name: sign one list of checksums for the files of both jobs
+        working-directory: dist
+        run: |
+          sha256sum fleet* >SHA256SUMS
+          rm SHA256SUMS.sig
+          trap 'rm -f "$RUNNER_TEMP/key"' EXIT
+          (umask 077; printf '%s\n' "$FLEET_RELEASE_KEY" >"$RUNNER_TEMP/key")
+          ssh-keygen -q -Y sign -n fleet-packages -f "$RUNNER_TEMP/key" SHA256SUMS
+        env:
+          FLEET_RELEASE_KEY: ${{ secrets.FLEET_RELEASE_KEY }}
       - run: gh release create "$GITHUB_REF_NAME" --repo "$GITHUB_REPOSITORY" --verify-tag --generate-notes dist/*
         env:
           GH_TOKEN: ${{ github.token }}

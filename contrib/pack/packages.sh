@@ -17,6 +17,8 @@ mkdir -p "$work/out" "$out"
 
 # dpkg and rpm must sort versions as git does: 1.0.0~rc1 < 1.0.0 < 1.0.0+3.gabc1234.
 VERSION=$("$bin/fleet" version | sed -E 's/^fleet v?//; s/-([0-9]+-g|dirty)/+\1/; s/^([0-9.]+)-/\1~/; s/-/./g')
+# GitHub renames a file with a ~, which would break the checksums and the formula's URLs.
+in_names=$(echo "$VERSION" | tr '~' -)
 ARCH=$("$go" env GOHOSTARCH)
 MAINTAINER=${MAINTAINER:-fleet <fleet@fleet.example>}
 export VERSION ARCH MAINTAINER
@@ -34,14 +36,14 @@ documents() {
 }
 
 for programs; do
-  name=fleet-$VERSION-${programs##*/cli-}
+  name=fleet-$in_names-${programs##*/cli-}
   PROGRAMS=$programs "$here/stage.sh" fleet "$bin" "$work/$name"
   "$here/archive.sh" $level "$work/$name" "$work/out"
   rm -r "${work:?}/$name"
 done
 
 for package in fleet fleet-plane; do
-  name=$package-$VERSION-$os-$ARCH
+  name=$package-$in_names-$os-$ARCH
   PREFIX=/usr "$here/stage.sh" $package "$bin" "$work/$name"
   "$here/archive.sh" $level "$work/$name" "$work/out"
   if [ "$os" != linux ]; then continue; fi
@@ -67,8 +69,12 @@ CHANGELOG
   done
 done
 
+for file in "$work"/out/*~*; do
+  [ ! -e "$file" ] || mv "$file" "$work/out/$(basename "$file" | tr '~' -)"
+done
+
 sums() { (cd "$work/out" && if command -v sha256sum >/dev/null; then sha256sum fleet*; else shasum -a 256 fleet*; fi); }
-sums | "$here/formula.sh" "$VERSION" "${DOWNLOAD_URL:-file://$(cd "$out" && pwd)}" >"$work/fleet.rb"
+sums | "$here/formula.sh" "$in_names" "${DOWNLOAD_URL:-file://$(cd "$out" && pwd)}" >"$work/fleet.rb"
 mv "$work/fleet.rb" "$work/out/"
 sums >"$work/out/SHA256SUMS"
 ssh-keygen -q -Y sign -n fleet-packages -f "$SIGN_KEY" "$work/out/SHA256SUMS"
