@@ -24,7 +24,7 @@ var closedWhileRestored = []string{
 	"GET " + wire.PathOverview, "POST " + wire.PathOrders, "POST " + wire.PathBatches, "POST " + wire.PathTokens, "POST " + wire.PathWebLinks,
 }
 
-// checkRestoredKey refuses a key that a restored plane does not serve.
+// checkRestoredKey refuses a key that a restored plane does not serve (R54).
 func (a *API) checkRestoredKey(fingerprint string) error {
 	err := a.Restored.Check(fingerprint)
 	if errors.Is(err, restoremark.ErrRestored) {

@@ -1,5 +1,5 @@
 // Package rollback notices that the plane's store has gone back in time, as it does after a snapshot rollback, a failover
-// to a lagging standby, or pg_restore.
+// to a lagging standby, or pg_restore (R55).
 //
 // Witnesses remember a recent head of the audit log: agents, workstations, running replicas and the audit sink. The log is a
 // hash chain, so a store that does not contain such a head has lost changes.

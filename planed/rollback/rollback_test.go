@@ -54,7 +54,7 @@ func (s *fakeStore) NoteRollback(_ context.Context, e store.Evidence, _ time.Tim
 
 func watchOf(s *fakeStore) *Watch { return &Watch{Store: s, Key: testKey, Log: hclog.NewNullLogger()} }
 
-func TestOnlyAuthenticReceiptForLostEntryIsEvidence(t *testing.T) {
+func TestOnlyAuthenticReceiptForLostEntryIsEvidence(t *testing.T) { // R55
 	issued, err := watchOf(&fakeStore{entries: logOf("abc"), epoch: 5}).Receipt(t.Context())
 	if err != nil {
 		t.Fatal(err)

@@ -3,7 +3,7 @@
 //
 // The package guarantees the following:
 //
-//   - There is one connection for each route (mux.KeyOf). The first command that needs it
+//   - There is one connection for each route (mux.KeyOf, R32). The first command that needs it
 //     dials. Commands that need it meanwhile wait for the same dial and share its result,
 //     even a failure. The dial ends early only when nobody waits for it any more.
 //   - If a connection ends, the next command dials again. One dial therefore reconnects
