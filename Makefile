@@ -132,8 +132,9 @@ $(TESTING): export FLEET_BIN = $(CURDIR)/$(BIN)
 $(TESTING): export RAPID_SEED ?= 1
 # An agent whose data is in memory refuses rotations and updates. The TMPDIR of a Mac is too long for the path of a socket.
 $(TESTING): export TMPDIR := $(if $(filter darwin-%,$(NATIVE)),/private/tmp,$(if $(filter tmpfs,$(shell stat -f -c %T "$${TMPDIR:-/tmp}")),/var/tmp,$(or $(TMPDIR),/tmp)))
-# gotestsum lists the failed and the skipped tests at the end. Many tests mostly wait, so more run at once than there are cores.
-GOTEST      = $(GO) tool -modfile=.ci/tools.mod gotestsum --format-hide-empty-pkg -- -p 4 -parallel 5
+# gotestsum lists the failed and the skipped tests at the end, and records each test's time in .cache.
+# Many tests mostly wait, so more run at once than there are cores.
+GOTEST      = $(GO) tool -modfile=.ci/tools.mod gotestsum --format-hide-empty-pkg --jsonfile-timing-events .cache/$@.json -- -p 4 -parallel 5
 INTEGRATION = -tags $(TAGS),integration -count=1 -timeout 80m
 
 test: artifact-$(NATIVE) ## run the fast suite and a smoke test of the real programs; RACE=1 adds the race detector
@@ -144,7 +145,7 @@ test: artifact-$(NATIVE) ## run the fast suite and a smoke test of the real prog
 # The packages that wait longest start first.
 test-all: artifact-$(NATIVE) ## install the test tools, and run the fast and the integration suite
 	contrib/setup.sh test
-	$(GOTEST) $(INTEGRATION) $(TESTFLAGS) ./contrib/test/e2e ./contrib/test/moving ./agentd/e2e ./...
+	$(GOTEST) $(INTEGRATION) $(TESTFLAGS) ./contrib/test/e2e ./contrib/test/moving ./agentd/e2e $(or $(PACKAGES),./...)
 
 # Emulated programs and lintian miss their deadlines on a busy computer, so their tests run last, and alone.
 EMULATED = TestArm.*UnderEmulation

@@ -19,8 +19,11 @@ type sharedHost struct {
 	host *lab.Host
 }
 
+// maxIdleHosts limits the shared hosts that wait for a test.
+const maxIdleHosts = 8
+
 // idleHosts has the shared hosts that no test uses at the moment.
-var idleHosts = make(chan sharedHost, parallelTests)
+var idleHosts = make(chan sharedHost, maxIdleHosts)
 
 // resetDana ends dana's processes, removes her files, and gives her a new service manager.
 const resetDana = `set -e

@@ -7,14 +7,12 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
-	"flag"
 	"fmt"
 	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"slices"
-	"strconv"
 	"strings"
 	"sync"
 	"syscall"
@@ -40,9 +38,6 @@ const (
 	longTimeout = "3m"
 )
 
-// parallelTests is how many tests run at once. They often wait, so there are more of them than cores.
-const parallelTests = 5
-
 func TestMain(m *testing.M) {
 	programs.ActAsSSH()
 	os.Exit(run(m))
@@ -58,11 +53,6 @@ func run(m *testing.M) int {
 	}
 	var err error
 	if bin, err = programs.Made(); err != nil {
-		fmt.Fprintln(os.Stderr, err)
-		return 1
-	}
-	flag.Parse()
-	if err := flag.Set("test.parallel", strconv.Itoa(parallelTests)); err != nil {
 		fmt.Fprintln(os.Stderr, err)
 		return 1
 	}

@@ -22,7 +22,7 @@ func Poll(ctx context.Context, try func() error) error {
 		select {
 		case <-ctx.Done():
 			return fmt.Errorf("%w (%v)", err, context.Cause(ctx))
-		case <-time.After(pollEvery + min(8*time.Since(began), 250*time.Millisecond)):
+		case <-time.After(pollEvery + min(8*time.Since(began), time.Second)):
 		}
 	}
 }
