@@ -34,13 +34,14 @@ TAGS     := urfave_cli_no_docs
 COMMA    := ,
 # $(call BUILD,MORE) builds with more tags than TAGS. The linker drops the debug information, so the compiler need not
 # write it. That, and fewer garbage collections in the compiler, save a quarter of the time.
-BUILD     = GOGC=400 $(GO) build -tags $(TAGS)$(1) -trimpath -buildvcs=false -gcflags all=-dwarf=false -ldflags '$(LDFLAGS)'
+# FLEET_INSTRUMENT comes from contrib/test/instrument.
+BUILD     = $(if $(filter -race,$(FLEET_INSTRUMENT)),CGO_ENABLED=1 )GOGC=400 $(GO) build $(FLEET_INSTRUMENT) -tags $(TAGS)$(1) -trimpath -buildvcs=false -gcflags all=-dwarf=false -ldflags '$(LDFLAGS)'
 # fleet-host trusts the key that signs the artifacts of this build.
 SIGNER    = -ldflags '$(LDFLAGS) -X "main.artifactSigner=$(shell cut -d" " -f1,2 $(SIGN_KEY).pub 2>/dev/null)"'
 # agentd speaks only HTTP/1.1, so it leaves out the code for HTTP/2.
 NO_HTTP2 := nethttpomithttp2
 
-.PHONY: help build planed-pkcs11 artifacts demo recording test test-all test-releases test-portable test-32bit lint docs vulncheck bench load fuzz packages release install uninstall clean
+.PHONY: help build planed-pkcs11 artifacts demo recording test test-all test-releases test-portable test-32bit cover lint docs vulncheck bench load fuzz packages release install uninstall clean
 
 help: ## list the targets
 	@sed -n 's/^\([a-z0-9-]*\):.*## \(.*\)/  make \1\t\2/p' $(MAKEFILE_LIST) | expand -t 20
@@ -135,17 +136,25 @@ $(TESTING): export TMPDIR := $(if $(filter darwin-%,$(NATIVE)),/private/tmp,$(if
 # gotestsum lists the failed and the skipped tests at the end, and records each test's time in .cache.
 # Many tests mostly wait, so more run at once than there are cores.
 GOTEST      = $(GO) tool -modfile=.ci/tools.mod gotestsum --format-hide-empty-pkg --jsonfile-timing-events .cache/$@.json -- -p 4 -parallel 5
-INTEGRATION = -tags $(TAGS),integration -count=1 -timeout 80m
+INTEGRATION = -tags $(TAGS),integration -count=1 -timeout $(or $(TIMEOUT),80m)
 
 test: artifact-$(NATIVE) ## run the fast suite and a smoke test of the real programs; RACE=1 adds the race detector
 	$(if $(RACE),CGO_ENABLED=1) $(GOTEST) $(if $(RACE),-race) $(or $(PACKAGES),./...)
 	$(GOTEST) $(INTEGRATION) -run '^TestSmoke' ./core/cli/clitest ./contrib/demo
 	@$(if $(filter linux-%,$(NATIVE)),,contrib/test/linuxonly.sh)
 
+ifeq ($(RACE),programs)
+test-all:
+	contrib/test/instrument/run.sh race
+else
 # The packages that wait longest start first.
 test-all: artifact-$(NATIVE) ## install the test tools, and run the fast and the integration suite
 	contrib/setup.sh test
 	$(GOTEST) $(INTEGRATION) $(TESTFLAGS) ./contrib/test/e2e ./contrib/test/moving ./agentd/e2e $(or $(PACKAGES),./...)
+endif
+
+cover: ## merge the coverage of both suites and of the real programs into .cache/cover; needs Linux
+	contrib/test/instrument/run.sh cover
 
 # Emulated programs and lintian miss their deadlines on a busy computer, so their tests run last, and alone.
 EMULATED = TestArm.*UnderEmulation

@@ -31,7 +31,7 @@ uid=$(id -u dana)
 systemctl kill --signal KILL "user-$uid.slice"
 systemctl stop "user@$uid.service" "user-runtime-dir@$uid.service"
 if ps -o stat=,args= -u dana | grep -v ^Z >&2; then exit 1; fi
-find /home/dana /tmp /var/tmp /dev/shm /var/spool/cron -mindepth 1 -user dana ! -path /home/dana/.ssh ! -path /home/dana/.ssh/authorized_keys -delete
+find /home/dana /tmp /var/tmp /dev/shm /var/spool/cron -xdev -mindepth 1 -user dana ! -path /home/dana/.ssh ! -path /home/dana/.ssh/authorized_keys -delete
 systemctl reset-failed
 systemctl start "user@$uid.service"`
 

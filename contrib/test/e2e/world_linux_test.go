@@ -140,7 +140,8 @@ func newWorldIn(t *testing.T, binDir string, l *lab.Lab, addr string) *world {
 	t.Cleanup(func() { os.RemoveAll(dir) })
 	w := &world{t: t, bin: binDir, lab: l, dir: dir, log: &lockedBuffer{}, silence: programs.Silence}
 	w.env = []string{"HOME=" + dir + "/home", "PATH=" + binDir + ":/usr/bin:/bin:/usr/sbin:/sbin", "FLEET_NO_INPUT=1",
-		"FLEET_NO_MUX=1", // otherwise, commands at a terminal would start a mux; startMux removes this variable
+		"FLEET_NO_MUX=1",           // otherwise, commands at a terminal would start a mux; startMux removes this variable
+		"GORACE=atexit_sleep_ms=0", // with RACE=programs, each command would otherwise take a second longer
 		"LANG=C.UTF-8"}
 	if err := os.MkdirAll(dir+"/home", 0o700); err != nil {
 		t.Fatal(err)

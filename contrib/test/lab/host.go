@@ -16,6 +16,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"fleet.example/fleet/contrib/test/instrument"
 )
 
 // Host is one machine of a lab. Its methods are safe for concurrent use, except those that
@@ -314,6 +316,9 @@ func (h *Host) runOnce(b *boot) (int, error) {
 		"--machine="+fmt.Sprintf("%s-%s", h.lab.linkName(), h.spec.Name), "--hostname="+h.spec.Name,
 		"--network-namespace-path="+h.lab.namespace(fmt.Sprintf("h%d", h.n)),
 		"-D", h.root())
+	if os.Getenv(instrument.Variable) != "" {
+		cmd.Args = append(cmd.Args, "--bind="+instrument.Dir)
+	}
 	if h.spec.NetAdmin {
 		cmd.Args = append(cmd.Args, "--capability=CAP_NET_ADMIN")
 	}

@@ -9,10 +9,13 @@ import (
 	"os/exec"
 	"path/filepath"
 	"runtime"
+	"slices"
 	"strings"
 	"sync"
 	"syscall"
 	"testing"
+
+	"fleet.example/fleet/contrib/test/instrument"
 )
 
 // Build puts programs into dir, built with additional flags for go build. A name is a directory of cmd/, or a path from
@@ -61,8 +64,13 @@ func isBuilt(key string) bool {
 // BuildUnshared is like Build, but builds in dir itself. It is for flags that differ in each run.
 func BuildUnshared(dir string, flags []string, names ...string) error {
 	args := append([]string{"build", "-o", dir + string(filepath.Separator)}, withEmptySystem(flags)...)
+	args = append(args, strings.Fields(os.Getenv(instrument.Variable))...)
+	cgo := "CGO_ENABLED=0"
+	if slices.Contains(args, "-race") {
+		cgo = "CGO_ENABLED=1"
+	}
 	cmd := exec.Command("go", append(args, importPaths(names)...)...)
-	cmd.Env = append(os.Environ(), "CGO_ENABLED=0")
+	cmd.Env = append(os.Environ(), cgo)
 	if out, err := cmd.CombinedOutput(); err != nil {
 		return fmt.Errorf("cannot build %v: %w: %s", names, err, out)
 	}

@@ -1,0 +1,37 @@
+#!/bin/sh
+# Runs make test-all with instrumented programs. Run it as: make cover, or make test-all RACE=programs
+set -eu
+cd "$(dirname "$0")/../../.."
+reports=/dev/shm/fleet-instrumented # instrument.Dir
+out=.cache/$1
+rm -rf "$out"
+mkdir -p "$out"
+mkdir -m 1777 $reports # fails while another run is using it
+trap 'rm -rf $reports' EXIT
+trap 'exit 130' INT TERM HUP
+status=0
+suites() { make --no-print-directory test-all RACE= TAGS=urfave_cli_no_docs,instrumented,netgo,osusergo TIMEOUT=4h "$@" || status=$?; }
+
+case $1 in
+race)
+  export FLEET_INSTRUMENT=-race
+  suites
+  for report in "$reports"/race.*; do
+    [ -s "$report" ] || continue
+    cp "$report" "$out/"
+    cat "$report"
+    status=1
+  done
+  ;;
+cover)
+  module=fleet.example/fleet
+  export FLEET_INSTRUMENT="-covermode=atomic -coverpkg=$module/cmd/...,$module/core/...,$module/agentd/...,$module/planed/...,$module/plugins/...,$module/transports/..."
+  suites TESTFLAGS="${TESTFLAGS:-} $FLEET_INSTRUMENT -coverprofile=$out/tests.txt"
+  go tool covdata textfmt -i $reports -o "$out/programs.txt"
+  awk 'NR == 1 { print } FNR > 1 { hits[$1 " " $2] += ($3 > 0) } END { for (block in hits) print block, hits[block] }' \
+    "$out/tests.txt" "$out/programs.txt" >"$out/all.txt"
+  go tool cover -func "$out/all.txt" | tail -n 1
+  echo "To browse it: go tool cover -html $out/all.txt"
+  ;;
+esac
+exit $status
