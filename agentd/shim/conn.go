@@ -226,7 +226,7 @@ func (c *conn) receive(r *frame.Reader, w *writer) error {
 	defer silence.Stop()
 	absence := time.AfterFunc(awayAfter, func() { c.setAway(true) })
 	defer absence.Stop()
-	keys := keyClock{arrived: time.Now()}
+	heardAt := time.Now()
 	for {
 		t, p, err := r.Next()
 		if err != nil {
@@ -236,6 +236,11 @@ func (c *conn) receive(r *frame.Reader, w *writer) error {
 			c.dropped.Store(errors.Is(err, net.ErrClosed))
 			return nil
 		}
+		if c.sleptThroughOutput(heardAt) {
+			c.dropped.Store(true)
+			return nil // the client reconnects, and decides whether to resend its keys
+		}
+		heardAt = time.Now()
 		silence.Reset(reconnectWindow)
 		c.setSilent(false)
 		absence.Reset(awayAfter)
@@ -257,15 +262,6 @@ func (c *conn) receive(r *frame.Reader, w *writer) error {
 			c.s.noteFocusReport(data)
 			if err := c.s.input.offer(w, c, offset, data, t == frame.StdinEOF); err != nil {
 				return err
-			}
-		case frame.Seen:
-			view, err := frame.ParseSeen(p)
-			if err != nil {
-				return err
-			}
-			if keys.isStale(view, c.s.spool.State().End, c.s.latestRun.Load(), time.Now()) {
-				c.dropped.Store(true)
-				return nil // the client reconnects, and decides whether to resend the keys
 			}
 		case frame.Signal:
 			if c.s.cmd != nil {
@@ -295,6 +291,14 @@ func (c *conn) receive(r *frame.Reader, w *writer) error {
 			return frame.ErrMalformed
 		}
 	}
+}
+
+// sleptThroughOutput reports whether a user's terminal has been gone for longer than any stall, while the program printed.
+// Keys from such a connection can arrive long after the client has given it up.
+func (c *conn) sleptThroughOutput(heardAt time.Time) bool {
+	isWindow := c.s.terminal != nil && c.request.Terminal && c.request.Writer != ""
+	isOverdue := c.request.Confirms && time.Since(heardAt) > frame.Heartbeat+frame.MaxStall
+	return isWindow && isOverdue && c.s.lastOutput.Load() > heardAt.UnixNano() && !c.s.hasExited()
 }
 
 // recordAck records that the client has the output below an offset.

@@ -57,7 +57,6 @@ func (o *outbox) close() {
 // writeOutput writes output to the spool and then delivers it to the clients. It implements
 // outputWriter.
 func (s *session) writeOutput(stream byte, framed []byte) error {
-	s.noteOutputRun()
 	for len(framed) > 0 {
 		var few [maxBatch][]byte
 		recs := few[:0]

@@ -6,10 +6,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 
 	"fleet.example/fleet/agentd/outputspool"
-	"fleet.example/fleet/core/protocol/wire/frame"
 )
 
 // recording is the output of a terminal session, without a program.
@@ -103,30 +101,6 @@ func FuzzSavedScreen(f *testing.F) {
 			t.Errorf("the transcript ends at %d", end)
 		}
 	})
-}
-
-func TestStaleKeys(t *testing.T) {
-	const end = 100
-	for _, c := range []struct {
-		name  string
-		view  frame.View
-		after time.Duration
-		want  bool
-	}{
-		{"on time, output under way", frame.View{Offset: 50, Clock: time.Minute}, time.Minute + maxKeyDelay, false},
-		{"late, nothing unseen", frame.View{Offset: end, Clock: time.Second}, time.Hour, false},
-		{"late, unseen output", frame.View{Offset: 99, Clock: time.Second}, 2*time.Second + maxKeyDelay, true},
-		{"quiet, nothing unseen", frame.View{Offset: end, Clock: time.Minute, Quiet: true}, time.Minute, false},
-		{"quiet, output in flight", frame.View{Offset: 90, Clock: time.Hour, Quiet: true}, time.Hour + frame.OnTime, false},
-		{"only the output is stalled", frame.View{Offset: 99, Clock: time.Hour, Quiet: true}, time.Hour + 2*frame.OnTime, true},
-		{"earlier output is stalled", frame.View{Offset: 89, Clock: time.Hour, Quiet: true}, time.Hour, true},
-	} {
-		start := time.Now()
-		clock := keyClock{arrived: start}
-		if got := clock.isStale(c.view, end, &outputRun{90, start.Add(time.Hour)}, start.Add(c.after)); got != c.want {
-			t.Errorf("%s: got %t", c.name, got)
-		}
-	}
 }
 
 // BenchmarkLongestTranscript measures the most work that a return to a session can cause.

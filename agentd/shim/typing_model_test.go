@@ -3,12 +3,12 @@ package shim
 import (
 	"bufio"
 	"context"
-	"encoding/json"
 	"fmt"
 	"io"
 	"net"
 	"net/http"
 	"os"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -24,20 +24,22 @@ import (
 	"fleet.example/fleet/core/secret"
 )
 
-// Kinds of session host. The simulated link makes the real one behave like the released ones.
+// ending is what happens to the connection at the end of an outage.
+type ending string
+
 const (
-	currentHost = "current"
-	strictHost  = "rejects every quiet key with unseen output"
-	oldestHost  = "ignores Seen"
+	recovers ending = "recovers"
+	replaced ending = "fleet replaces it"
+	breaks   ending = "the network resets it"
 )
 
 // typingPlan is one run of a user, a program that echoes, and the link between them.
 type typingPlan struct {
-	Host      string
-	OneWay    time.Duration
-	TickEvery time.Duration // the program prints this often, if not 0
-	Lines     []typedLine
-	Outages   []outage
+	AwaitsRelay bool // fleet announces a wait before each attach
+	OneWay      time.Duration
+	TickEvery   time.Duration // the program prints this often, if not 0
+	Lines       []typedLine
+	Outages     []outage
 }
 
 type typedLine struct {
@@ -50,7 +52,7 @@ type typedLine struct {
 type outage struct {
 	After, Lasts time.Duration
 	Up, Down     bool // the stalled directions
-	Resets       bool // the connection breaks at the end
+	End          ending
 }
 
 func milliseconds(from, to int) *rapid.Generator[time.Duration] {
@@ -74,15 +76,15 @@ func drawTypingPlan(r *rapid.T) typingPlan {
 		return outage{
 			After: 3*s + milliseconds(0, 20_000).Draw(r, "after"),
 			Lasts: rapid.SampledFrom([]time.Duration{0, 3 * s, 7 * s, 12 * s, 45 * s}).Draw(r, "lasts"),
-			Up:    directions != 1, Down: directions != 2, Resets: rapid.Bool().Draw(r, "resets"),
+			Up:    directions != 1, Down: directions != 2, End: rapid.SampledFrom([]ending{recovers, replaced, breaks}).Draw(r, "end"),
 		}
 	})
 	return typingPlan{
-		Host:      rapid.SampledFrom([]string{currentHost, strictHost, oldestHost}).Draw(r, "host"),
-		OneWay:    rapid.SampledFrom([]time.Duration{s / 100, s / 5, s / 2}).Draw(r, "one way"),
-		TickEvery: rapid.SampledFrom([]time.Duration{0, s, 7 * s, 10 * s}).Draw(r, "tick"),
-		Lines:     rapid.SliceOfN(line, 1, 5).Draw(r, "lines"),
-		Outages:   rapid.SliceOfN(stall, 0, 3).Draw(r, "outages"),
+		AwaitsRelay: rapid.Bool().Draw(r, "awaits a relay"),
+		OneWay:      rapid.SampledFrom([]time.Duration{s / 100, s / 5, s / 2}).Draw(r, "one way"),
+		TickEvery:   rapid.SampledFrom([]time.Duration{0, s, 7 * s, 10 * s}).Draw(r, "tick"),
+		Lines:       rapid.SliceOfN(line, 1, 5).Draw(r, "lines"),
+		Outages:     rapid.SliceOfN(stall, 0, 3).Draw(r, "outages"),
 	}
 }
 
@@ -98,24 +100,30 @@ func TestTypingAcrossOutages(t *testing.T) { // R34
 	const s = time.Second
 	long := []typedLine{{After: s, PerKey: s / 10, Length: 150, End: "\r"}}
 	enter := []typedLine{{After: 12 * s, End: "\r"}}
+	ahead := []typedLine{{After: s, PerKey: s / 10, Length: 40, End: "\r", Reattaches: true}}
+	silence := func(lasts time.Duration, end ending) []outage { return []outage{{3 * s, lasts, true, true, end}} }
 	for name, c := range map[string]struct {
 		plan     typingPlan
 		discards bool
 	}{
-		"stall at an idle shell":          {typingPlan{Lines: long, Outages: []outage{{3 * s, 7 * s, true, true, false}}}, false},
-		"reset at an idle shell":          {typingPlan{Lines: long, Outages: []outage{{3 * s, 7 * s, true, true, true}}}, false},
-		"stall with output":               {typingPlan{Lines: long, TickEvery: 5 * s, Outages: []outage{{3 * s, 7 * s, true, true, false}}}, true},
-		"first key crosses output":        {typingPlan{Lines: []typedLine{{After: 10 * s, PerKey: s / 10, Length: 20, End: "\r"}}, TickEvery: 10 * s}, false},
-		"Enter while only output stalls":  {typingPlan{Lines: enter, TickEvery: 7 * s, Outages: []outage{{3 * s, 20 * s, false, true, false}}}, true},
-		"question just before the return": {typingPlan{Lines: enter, TickEvery: 22 * s, Outages: []outage{{3 * s, 20 * s, true, true, false}}}, true},
-		"typing during a reattach":        {typingPlan{Lines: []typedLine{{After: s, PerKey: s / 10, Length: 40, End: "\r", Reattaches: true}}}, true},
+		"stall with output":          {typingPlan{Lines: long, TickEvery: 5 * s, Outages: silence(15*s, recovers)}, false},
+		"long stall with output":     {typingPlan{Lines: long, TickEvery: 5 * s, Outages: silence(45*s, recovers)}, false},
+		"only output stalls":         {typingPlan{Lines: enter, TickEvery: 7 * s, Outages: []outage{{3 * s, 20 * s, false, true, recovers}}}, false},
+		"replaced after 28 seconds":  {typingPlan{Lines: long, TickEvery: 5 * s, Outages: silence(28*s, replaced)}, false},
+		"replaced after 31 seconds":  {typingPlan{Lines: long, TickEvery: 5 * s, Outages: silence(31*s, replaced)}, true},
+		"idle time is not silence":   {typingPlan{Lines: []typedLine{{After: 25 * s, End: "\r"}}, TickEvery: 35 * s, Outages: []outage{{24 * s, 20 * s, true, true, replaced}}}, false},
+		"late key in a long silence": {typingPlan{Lines: []typedLine{{After: 90 * s, End: "\r"}}, TickEvery: 35 * s, Outages: silence(90*s, replaced)}, true},
+		"key arrives minutes late":   {typingPlan{Lines: enter, TickEvery: 35 * s, Outages: silence(120*s, recovers)}, true},
+		"minutes at an idle shell":   {typingPlan{Lines: enter, Outages: silence(120*s, recovers)}, false},
+		"reset at an idle shell":     {typingPlan{Lines: long, Outages: silence(7*s, breaks)}, false},
+		"reset with output":          {typingPlan{Lines: long, TickEvery: 5 * s, Outages: silence(7*s, breaks)}, true},
+		"reset after a replacement":  {typingPlan{Lines: long, TickEvery: s, Outages: append(silence(2*s, replaced), silence(3*s, breaks)...)}, true},
+		"typing ahead of an attach":  {typingPlan{Lines: ahead}, false},
+		"typing ahead of a relay":    {typingPlan{Lines: ahead, AwaitsRelay: true}, true},
 	} {
-		for _, host := range []string{currentHost, strictHost} {
-			c.plan.Host = host
-			c.plan.OneWay = s / 5
-			if discarded, err := c.plan.run(t); err != nil || discarded != c.discards {
-				t.Errorf("%s, host %q: discarded keys: %t, want %t; error: %v", name, host, discarded, c.discards, err)
-			}
+		c.plan.OneWay = s / 5
+		if discarded, err := c.plan.run(t); err != nil || discarded != c.discards {
+			t.Errorf("%s: discarded keys: %t, want %t; error: %v", name, discarded, c.discards, err)
 		}
 	}
 }
@@ -146,7 +154,9 @@ type typingRun struct {
 	received           string
 	printed, shown     int
 	upUntil, downUntil time.Time
-	conns              []net.Conn
+	conns              []func() // each cuts one connection, with its data in flight
+	abandonedAt        time.Time
+	resets             []time.Time
 }
 
 func (p typingPlan) run(t *testing.T) (discarded bool, err error) {
@@ -165,6 +175,7 @@ func (p typingPlan) run(t *testing.T) (discarded bool, err error) {
 
 func (m *typingRun) play() {
 	m.host.input = newInput(m, true)
+	m.host.adoptTerminal(newTerminal(nil, windowSize{24, 80}))
 	m.wg.Go(m.host.input.run)
 	m.print("$ ")
 	ctx, stop := context.WithCancel(context.Background())
@@ -260,17 +271,19 @@ func (m *typingRun) openWindow() *typingWindow {
 		cancel()
 		close(w.keys)
 	}
-	keyboard := &agentclient.Keyboard{Drain: w.drain, Discarding: w.notice, Discarded: func() {}}
+	keyboard := &agentclient.Keyboard{Discarding: w.notice, Discarded: func() {}, Recovered: func() {}}
+	if m.AwaitsRelay {
+		keyboard.Drain = w.drain
+	}
 	m.wg.Go(func() {
 		client := agentclient.New(m)
 		defer client.Close()
-		client.Attach(ctx, "s_1", 0, agentclient.Attachment{Stdin: w, Stdout: w, Keyboard: keyboard, Patience: agentclient.Forever})
+		client.Attach(ctx, "s_1", 0, agentclient.Attachment{Stdin: w, Stdout: w, Keyboard: keyboard, Watched: true, Patience: agentclient.Forever})
 	})
 	return w
 }
 
 func (w *typingWindow) drain() (found bool) {
-	defer close(w.connected)
 	for len(w.keys) > 0 {
 		<-w.keys
 		found = true
@@ -296,6 +309,9 @@ func (w *typingWindow) Write(p []byte) (int, error) {
 	m := w.m
 	m.mu.Lock()
 	defer m.mu.Unlock()
+	if w.shown == 0 {
+		close(w.connected)
+	}
 	w.shown += len(p)
 	m.shown = max(m.shown, w.shown)
 	for i, q := range m.questions {
@@ -320,8 +336,13 @@ func (m *typingRun) causeOutages() {
 		m.mu.Unlock()
 		time.Sleep(o.Lasts)
 		m.mu.Lock()
-		if o.Resets {
-			m.conns[len(m.conns)-1].Close()
+		switch o.End {
+		case replaced:
+			m.abandonedAt = time.Now()
+			m.conns[len(m.conns)-1]()
+		case breaks:
+			m.resets = append(m.resets, time.Now())
+			m.conns[len(m.conns)-1]()
 		}
 		m.mu.Unlock()
 	}
@@ -329,11 +350,18 @@ func (m *typingRun) causeOutages() {
 
 func (m *typingRun) Token(context.Context, bool) (secret.Text, error) { return secret.Of("fa_t"), nil }
 
+func (m *typingRun) ConnState(context.Context) wire.ConnState {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return wire.ConnState{AbandonedAt: m.abandonedAt}
+}
+
 func (m *typingRun) Dial(context.Context) (net.Conn, error) {
 	client, near := net.Pipe()
 	m.wg.Go(func() {
 		defer near.Close()
-		if _, err := http.ReadRequest(bufio.NewReader(near)); err != nil {
+		sent := bufio.NewReader(near)
+		if _, err := http.ReadRequest(sent); err != nil {
 			return
 		}
 		io.WriteString(near, "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: "+wire.UpgradeSession+"\r\n\r\n")
@@ -341,16 +369,19 @@ func (m *typingRun) Dial(context.Context) (net.Conn, error) {
 		m.host.serve(host)
 		far.Write(frame.Append(nil, frame.Hello, []byte("fx_t")))
 		m.mu.Lock()
-		m.conns = append(m.conns, near)
+		m.conns = append(m.conns, func() {
+			near.Close()
+			far.Close()
+		})
 		m.mu.Unlock()
-		m.wg.Go(func() { m.carry(near, far, &m.upUntil) })
+		m.wg.Go(func() { m.carry(sent, far, &m.upUntil) })
 		m.carry(far, near, &m.downUntil)
 	})
 	return client, nil
 }
 
 // carry delays the frames in one direction, and the end of the connection.
-func (m *typingRun) carry(from, to net.Conn, stalledUntil *time.Time) {
+func (m *typingRun) carry(from io.Reader, to net.Conn, stalledUntil *time.Time) {
 	type packet struct {
 		due     time.Time
 		kind    frame.Type
@@ -374,20 +405,8 @@ func (m *typingRun) carry(from, to net.Conn, stalledUntil *time.Time) {
 		stall := time.Until(*stalledUntil)
 		m.mu.Unlock()
 		time.Sleep(stall)
-		switch {
-		case p.kind == 0:
+		if p.kind == 0 || p.kind == frame.Seen { // released session hosts reject late keys after a Seen frame
 			return
-		case p.kind == frame.Attached && m.Host != currentHost:
-			var answer map[string]json.RawMessage
-			json.Unmarshal(p.payload, &answer)
-			delete(answer, "times_output")
-			p.payload, _ = json.Marshal(answer)
-		case p.kind == frame.Seen && m.Host == oldestHost:
-			continue
-		case p.kind == frame.Seen && m.Host == strictHost:
-			if view, _ := frame.ParseSeen(p.payload); view.Quiet && view.Offset < m.host.spool.State().End {
-				return
-			}
 		}
 		to.Write(frame.Append(nil, p.kind, p.payload))
 	}
@@ -416,6 +435,8 @@ func (m *typingRun) check() error {
 	}
 	withoutCtrlC := strings.NewReplacer("\x03", "").Replace
 	isHealthy := len(m.Outages) == 0
+	onlyStalls := !slices.ContainsFunc(m.Outages, func(o outage) bool { return o.End == breaks || o.Lasts >= frame.MaxStall })
+	typedAtRelay := m.AwaitsRelay && windows > 1
 	switch {
 	case withoutCtrlC(m.received) != withoutCtrlC(arrived):
 		return fmt.Errorf("keys were repeated or reordered: typed %q, received %q", typed, m.received)
@@ -425,7 +446,9 @@ func (m *typingRun) check() error {
 		return fmt.Errorf("want a notice exactly if keys are missing: %d notices, typed %q, received %q", len(m.notices), typed, m.received)
 	case isHealthy && len(m.conns) != windows:
 		return fmt.Errorf("a healthy connection was dropped: %d connections for %d windows", len(m.conns), windows)
-	case (isHealthy || m.TickEvery == 0) && windows == 1 && m.received != typed:
+	case onlyStalls && !typedAtRelay && m.received != typed:
+		return fmt.Errorf("keys were discarded that ssh would deliver: typed %q, received %q", typed, m.received)
+	case m.TickEvery == 0 && windows == 1 && m.received != typed:
 		return fmt.Errorf("keys were discarded although the user missed nothing: typed %q, received %q", typed, m.received)
 	}
 	return nil
@@ -455,14 +478,17 @@ func (m *typingRun) checkGapBefore(i int) error {
 	return fmt.Errorf("keys %d to %d were discarded, but key %d was delivered before the user could read the notice", first, i-1, i)
 }
 
-// checkNotBlind allows for the delays that a working connection can have.
+// checkNotBlind checks that a key that waited through a reset answers no question from before that reset.
 func (m *typingRun) checkNotBlind(i int) error {
 	key := m.keys[i]
-	for _, q := range m.questions {
-		wasBlind := q.shownAt.Sub(key.typedAt) > 2*time.Second
-		waited := key.arrivedAt.Sub(q.printedAt)
-		if wasBlind && waited > 2*maxKeyDelay+2*m.OneWay && m.Host != oldestHost {
-			return fmt.Errorf("key %d answered a question that had been waiting unseen for %v", i, waited)
+	for _, reset := range m.resets {
+		if !key.typedAt.Before(reset) || !key.arrivedAt.After(reset) {
+			continue
+		}
+		for _, q := range m.questions {
+			if q.printedAt.Before(reset) && q.shownAt.After(reset) {
+				return fmt.Errorf("key %d answered a question that the user saw only after a reset", i)
+			}
 		}
 	}
 	return nil

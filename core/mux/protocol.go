@@ -34,6 +34,7 @@ const (
 	OpToken   = "token"     // return an API token
 	OpControl = "control"   // start, stop or restart an agent that does not answer
 	OpStatus  = "status"    // list the open connections
+	OpState   = "state"     // describe one connection, without contacting its host
 	OpStop    = "stop"      // shut down fleet-host
 	OpForget  = "forget"    // close the SSH connections to one plane's machines and drop their API tokens
 	OpRun     = quick.OpRun // run a command on behalf of the fleet launcher; see package quick
@@ -96,6 +97,7 @@ type Answer struct {
 	Status  *wire.AgentStatus    `json:"status,omitempty"`
 	Warning string               `json:"warning,omitempty"`
 	Mux     *wire.Mux            `json:"mux,omitempty"`
+	State   wire.ConnState       `json:"state,omitzero"`
 }
 
 // Build identifies the version of a fleet-host program.

@@ -80,3 +80,11 @@ func (c *Conn) Ping() {
 
 // RoundTrip returns the round-trip time that was measured during the login.
 func (c *Conn) RoundTrip() time.Duration { return c.rtt }
+
+// TimedOutAt returns when an unanswered keepalive closed the connection, or the zero time.
+func (c *Conn) TimedOutAt() time.Time {
+	if at := c.timedOut.Load(); at != nil {
+		return *at
+	}
+	return time.Time{}
+}

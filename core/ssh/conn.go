@@ -87,6 +87,7 @@ type Conn struct {
 	keyed     chan struct{} // closed after the first key exchange
 	closed    chan struct{} // closed by Close
 	ended     chan struct{} // closed when the connection has ended for any reason
+	timedOut  atomic.Pointer[time.Time]
 	closing   sync.Once
 	wg        sync.WaitGroup
 
@@ -403,6 +404,7 @@ func (c *Conn) CheckAlive(within time.Duration) bool {
 		case <-time.After(left):
 			if left = c.arrivals.timeLeft(asked, within); left <= 0 {
 				c.notef("no response from %s within %s, closing the connection", c.Config, within)
+				c.timedOut.Store(new(time.Now()))
 			}
 		case <-c.closed:
 			left = 0

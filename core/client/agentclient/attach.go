@@ -254,9 +254,11 @@ type follower struct {
 	joins       bool    // the session is older than this attachment
 	reconnected bool    // true after a reconnect; output missed in between is treated as replayed
 
-	transcript []byte // the Transcript frames of this connection that wait for their Skip frame
-	holding    bool   // keys are held until the missed output is shown
-	typedEarly bool   // keys from before the first connection were discarded, and the user has not been told yet
+	transcript []byte    // the Transcript frames of this connection that wait for their Skip frame
+	holding    bool      // keys are held until the missed output is shown
+	previous   endedConn // the last connection that the session host accepted
+	hadOutage  bool      // the held keys waited through more than a stall
+	typedEarly bool      // keys from before the first connection were discarded, and the user has not been told yet
 }
 
 // redial paces reconnect attempts. Its deadline and pauses are reset after a connection that delivered output
@@ -358,6 +360,9 @@ func (c *Client) follow(ctx context.Context, s *Stream, id string, f *follower) 
 			return nil, f.at, err
 		}
 		f.reconnected = true
+		if f.Keyboard != nil {
+			f.previous.abandonedAt = StateOf(ctx, c.dialer).AbandonedAt
+		}
 		f.notice("reconnected")
 	}
 }

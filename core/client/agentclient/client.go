@@ -33,15 +33,6 @@ import (
 	"fleet.example/fleet/core/secret"
 )
 
-// Dialer connects to the agent of one machine and provides tokens for it.
-type Dialer interface {
-	// Dial opens a connection to agent.sock.
-	Dial(ctx context.Context) (net.Conn, error)
-	// Token returns a token for the agent's API. If `renew` is true, the agent rejected the previous token, and
-	// the method must get a new one.
-	Token(ctx context.Context, renew bool) (secret.Text, error)
-}
-
 const (
 	maxAnswer   = 4 << 20 // in bytes; a decoded answer can need a hundred times as much memory
 	callTimeout = 60 * time.Second

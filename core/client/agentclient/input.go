@@ -18,7 +18,6 @@ type uplink struct {
 	s     *Stream
 	keys  *keyWatch
 	acks  chan int64
-	pongs chan string // payloads for keyWatch.appendAfterPong
 	done  chan struct{}
 	reads atomic.Int64 // incremented before and after each read, so it is odd while a read is in progress
 
@@ -33,17 +32,6 @@ func (u *uplink) ack(offset int64) {
 	default:
 	}
 	u.acks <- offset
-}
-
-// pong passes a Pong to the sending goroutine. A probe may be dropped, but the one outstanding check always fits.
-func (u *uplink) pong(ping string) {
-	if ping == pingProbe && len(u.pongs) > 0 {
-		return
-	}
-	select {
-	case u.pongs <- ping:
-	default:
-	}
 }
 
 // run sends queued input and control frames until u.done is closed or a write fails. "sent" is the number of
@@ -64,9 +52,11 @@ func (u *uplink) run(sent int64) error {
 		buf = buf[:0]
 		switch {
 		case len(chunk) > 0:
-			var n int
-			buf, n = u.keys.appendKeys(buf, sent, chunk)
-			sent += int64(n)
+			if err := u.keys.noteKey(); err != nil {
+				return err
+			}
+			buf = frame.AppendData(buf, frame.Stdin, sent, chunk)
+			sent += int64(len(chunk))
 			buf = u.small(buf) // interleave control frames, so that a long input does not delay them
 		case eof && !eofSent:
 			buf = u.appendEndOfInput(buf, sent)
@@ -80,8 +70,6 @@ func (u *uplink) run(sent int64) error {
 			case <-heartbeat.C:
 				buf = frame.AppendOffset(buf, frame.Ack, 0) // has no other effect
 				buf = u.keys.appendHeartbeat(buf)
-			case ping := <-u.pongs:
-				buf = u.keys.appendAfterPong(buf, ping)
 			case <-u.keys.due():
 				buf = u.keys.escalate(buf)
 			case offset := <-u.acks:

@@ -9,22 +9,37 @@ import (
 	"fleet.example/fleet/core/text/ansi"
 )
 
-// Two invariants protect a user who types on a bad connection:
+// The client discards keys only where ssh would lose them too (R34):
 //
-//   - A key reaches the program only if the user saw the output before it. The echo of delivered keys, and output that is in
-//     flight on a working connection, count as seen.
-//   - The program receives a prefix of the typed keys, until the user has seen a notice and the current screen, and has paused.
-//     Ctrl-C and the terminal's own reports are never discarded.
+//   - A connection that survives delivers every key, in order. So does one that fleet itself replaces after a silence shorter
+//     than frame.MaxStall.
+//   - After any other outage, the undelivered keys reach the program only if the user missed no output but their echo.
+//   - Once a key is discarded, so are the following ones, until the user has seen a notice and the current screen, and has
+//     paused. Ctrl-C and the terminal's own reports are never discarded.
 //
-// Only the client discards keys. It holds the undelivered ones while the screen may be outdated, and releaseKeys decides
-// on all of them together. A session host that receives a stale key closes the connection, which starts such a hold.
+// After a reconnect, the client holds the undelivered keys until the screen is current, and releaseKeys decides on all of
+// them together.
 
 // Keyboard says that Attachment.Stdin is a user's keyboard.
 type Keyboard struct {
-	// Drain discards the input that waits in the terminal, and reports whether there was any.
+	// Drain, if set, discards the keys that were typed ahead of Attach, and reports whether there were any.
 	Drain func() bool
 	// Discarding is called when the client starts to discard keys, and Discarded when it delivers them again.
 	Discarding, Discarded func()
+	// Recovered is called when a connection that was reported as lost responds again.
+	Recovered func()
+}
+
+// endedConn holds the wall-clock times of a connection that has ended.
+type endedConn struct {
+	began, silentSince, ended time.Time
+	abandonedAt               time.Time // see wire.ConnState
+}
+
+// onlyStalled reports whether fleet itself ended the connection, and has a new one after a short silence.
+func (c endedConn) onlyStalled() bool {
+	wasAbandoned := c.abandonedAt.After(c.began) && !c.abandonedAt.After(c.ended)
+	return wasAbandoned && time.Since(c.silentSince) < frame.MaxStall
 }
 
 const (
@@ -61,10 +76,14 @@ func (f *follower) holdKeys(attached frame.AttachedAnswer) {
 		f.holding = false
 		return
 	}
-	f.holding = f.joins || f.reconnected
+	if f.begun {
+		f.hadOutage = f.hadOutage || !f.previous.onlyStalled()
+	} else if f.joins && attached.End > 0 && f.Keyboard.Drain != nil {
+		f.typedEarly = f.Keyboard.Drain()
+	}
+	f.holding = f.begun || f.typedEarly
 	if f.holding {
 		f.input.hold(attached.Stdin)
-		f.typedEarly = f.typedEarly || (!f.begun && attached.End > 0 && f.Keyboard.Drain())
 	}
 	f.noteShown(f.at, nil)
 }
@@ -76,7 +95,8 @@ func (f *follower) noteShown(end int64, data []byte) {
 	}
 	f.input.noteShown(end, data)
 	if f.holding && end >= f.replayEnd {
-		f.input.releaseKeys(f.typedEarly, false)
+		f.input.releaseKeys(f.typedEarly, f.hadOutage)
+		f.hadOutage = false
 		f.holding = false
 		f.typedEarly = false
 	}
@@ -114,13 +134,8 @@ func (b *sendBuffer) admitKeys(input []byte) []byte {
 }
 
 // seenAt returns how much output was shown when the input at an offset was typed, or is shown now if it is still to come.
+// The caller holds the mutex.
 func (b *sendBuffer) seenAt(offset int64) int64 {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	return b.seenAtLocked(offset)
-}
-
-func (b *sendBuffer) seenAtLocked(offset int64) int64 {
 	for _, view := range b.views {
 		if view.end > offset {
 			return view.shown
@@ -146,11 +161,11 @@ func (b *sendBuffer) stopPause() {
 }
 
 // releaseKeys ends a hold, once the screen is current. It sends all held keys or none. `hasGap` says that earlier keys are
-// already discarded, and `isOnTime` that the connection worked throughout.
-func (b *sendBuffer) releaseKeys(hasGap, isOnTime bool) {
+// already discarded.
+func (b *sendBuffer) releaseKeys(hasGap, hadOutage bool) {
 	b.mu.Lock()
 	delivered := int(min(max(b.heldFrom-b.base, 0), int64(len(b.buf))))
-	if hasGap || (!isOnTime && !b.missedOnlyEcho(delivered)) {
+	if hasGap || (hadOutage && !b.missedOnlyEcho(delivered)) {
 		kept := append(b.buf[:delivered:delivered], ansi.WithoutKeys(b.buf[delivered:])...)
 		b.discarding = b.discarding || hasGap || len(kept) < len(b.buf)
 		b.buf = kept
@@ -173,7 +188,7 @@ var echoForm = strings.NewReplacer(" \r", "", "\r", "", "\n", "", "\b \b", "\x7f
 // missedOnlyEcho reports whether the output since the first held key only repeats the keys before it. The first `delivered`
 // bytes of the buffer are not held. The caller holds the mutex.
 func (b *sendBuffer) missedOnlyEcho(delivered int) bool {
-	start := int64(len(b.output)) - (b.shown - b.seenAtLocked(b.heldFrom))
+	start := int64(len(b.output)) - (b.shown - b.seenAt(b.heldFrom))
 	if start < 0 {
 		return false
 	}

@@ -9,6 +9,7 @@ import (
 	"io/fs"
 	"math"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"fleet.example/fleet/core/fault"
@@ -70,18 +71,23 @@ func (f *follower) serve(ctx context.Context, s *Stream) (*frame.ExitStatus, err
 		go f.input.fill(f.Stdin) // a read of stdin cannot be interrupted, so this goroutine may never exit
 	}
 	f.begun = true
-	up := &uplink{f: f, s: s, acks: make(chan int64, 1), pongs: make(chan string, 2), done: make(chan struct{})}
-	up.keys = newKeyWatch(f, attached.TimesOutput)
+	up := &uplink{f: f, s: s, acks: make(chan int64, 1), done: make(chan struct{})}
+	up.keys = newKeyWatch(f)
 	up.keepsInputOpen = f.joins && attached.PTY
 	var wg sync.WaitGroup
 	defer func() {
+		f.previous = up.keys.end()
 		close(up.done)
 		s.Close() // unblocks the uplink if it is stuck in a write
 		wg.Wait()
 		f.input.hold(attached.Stdin) // the screen is no longer current
 	}()
+	var slept atomic.Bool
 	wg.Go(func() {
-		if up.run(attached.Stdin) != nil {
+		if err := up.run(attached.Stdin); errors.Is(err, errSlept) {
+			slept.Store(true)
+			s.Close()
+		} else if err != nil {
 			up.closeWhenSilent()
 		}
 	})
@@ -90,6 +96,8 @@ func (f *follower) serve(ctx context.Context, s *Stream) (*frame.ExitStatus, err
 		s.closeWith(frame.Append(nil, frame.Received, nil))
 	} else if errors.As(err, new(*finalError)) && !errors.Is(err, frame.ErrMalformed) {
 		s.closeWith(appendLeave(nil))
+	} else if err != nil && slept.Load() {
+		err = errSlept
 	}
 	return exit, err
 }
@@ -223,8 +231,6 @@ func (f *follower) receive(s *Stream, up *uplink, ackEvery int64) (*frame.ExitSt
 			switch string(p) {
 			case pingInputSent:
 				return nil, &finalError{ErrDetached}
-			case pingProbe, pingCheck:
-				up.pong(string(p))
 			case "":
 				f.pending.confirm()
 			}

@@ -1,8 +1,8 @@
 package agentclient
 
 import (
+	"errors"
 	"fmt"
-	"math"
 	"sync"
 	"time"
 
@@ -11,15 +11,16 @@ import (
 
 const (
 	// probeAfter is how long a key can stay unanswered before the client sends a Ping. Not every key has an echo.
-	probeAfter = frame.OnTime
+	probeAfter = 2 * time.Second
 	// lostAfter is how long after the key the client reports a lost connection.
 	lostAfter = 8 * time.Second
+	// sleptAfter is how long after the last frame a running client has certainly sent a heartbeat.
+	sleptAfter = frame.Heartbeat + 5*time.Second
 )
 
 // Payloads of Ping. An empty one confirms a signal.
 const (
 	pingProbe     = "probe"
-	pingCheck     = "check" // see appendCheck
 	pingInputSent = "input"
 )
 
@@ -38,22 +39,23 @@ type keyWatch struct {
 	began time.Time
 	timer *time.Timer
 
-	hostTimesOutput bool // see frame.AttachedAnswer.TimesOutput
-	// heldAt and checkedAt are the times of the first and the latest pingCheck for the held keys. Only the uplink uses them.
-	heldAt, checkedAt time.Time
-
-	mu      sync.Mutex
-	state   keyState
-	busy    bool // a frame is being written to the terminal, which can block
-	heardAt time.Time
+	mu          sync.Mutex
+	state       keyState
+	busy        bool // a frame is being written to the terminal, which can block
+	heardAt     time.Time
+	silentSince time.Time // when an answer became due; zero if none is
+	slept       bool      // this computer has slept since the last frame
 }
 
-func newKeyWatch(f *follower, hostTimesOutput bool) *keyWatch {
+// wallClock returns the time without its monotonic reading, which stops while the computer sleeps.
+func wallClock() time.Time { return time.Now().Round(0) }
+
+func newKeyWatch(f *follower) *keyWatch {
 	if f.Keyboard == nil {
 		return nil
 	}
-	now := time.Now()
-	w := &keyWatch{f: f, began: now, hostTimesOutput: hostTimesOutput, heardAt: now, timer: time.NewTimer(probeAfter)}
+	now := wallClock()
+	w := &keyWatch{f: f, began: now, heardAt: now, timer: time.NewTimer(probeAfter)}
 	w.timer.Stop()
 	return w
 }
@@ -67,9 +69,12 @@ func (w *keyWatch) noteFrame() {
 	defer w.mu.Unlock()
 	if w.state == lost {
 		w.f.connected(true)
+		w.f.Keyboard.Recovered()
 	}
 	w.state = answered
 	w.busy = true
+	w.silentSince = time.Time{}
+	w.slept = false
 }
 
 // noteIdle records that the client waits for the next frame.
@@ -80,75 +85,62 @@ func (w *keyWatch) noteIdle() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.busy = false
-	w.heardAt = time.Now()
+	w.heardAt = wallClock()
 }
 
-// appendKeys appends the frames for the input at an offset, and returns how many bytes of input they carry.
-func (w *keyWatch) appendKeys(buf []byte, offset int64, input []byte) (frames []byte, sent int) {
-	if w != nil {
-		isQuiet := w.noteKey()
-		if isQuiet && !w.hostTimesOutput {
-			w.f.input.hold(offset)
-			buf = w.appendCheck(buf)
-			w.heldAt = w.checkedAt
-			return buf, 0
-		}
-		buf = frame.AppendSeen(buf, frame.View{Offset: w.f.input.seenAt(offset), Clock: time.Since(w.began), Quiet: isQuiet})
+// expectAnswer starts measuring a silence. The caller holds the mutex.
+func (w *keyWatch) expectAnswer() {
+	if w.busy || !w.silentSince.IsZero() {
+		return
 	}
-	return frame.AppendData(buf, frame.Stdin, offset, input), len(input)
+	w.silentSince = wallClock()
+	if w.silentSince.Sub(w.heardAt) > sleptAfter {
+		w.slept = true
+		w.silentSince = w.heardAt
+	}
 }
 
-// appendCheck asks whether a quiet connection still works, because an older session host cannot tell stalled output from
-// output in flight. This delays the first key after a silence by one round trip.
-func (w *keyWatch) appendCheck(buf []byte) []byte {
-	w.checkedAt = time.Now()
-	return frame.Append(buf, frame.Ping, []byte(pingCheck))
-}
-
-// appendHeartbeat makes appendAfterPong run regularly, because clocks drift.
+// appendHeartbeat asks for an answer, so that an idle session is not mistaken for a silent connection.
 func (w *keyWatch) appendHeartbeat(buf []byte) []byte {
 	if w == nil {
 		return buf
 	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.expectAnswer()
 	return frame.Append(buf, frame.Ping, []byte(pingProbe))
 }
 
-// appendAfterPong sends a Seen frame at a moment when the connection works. The session host measures the delay of the next
-// key against it.
-func (w *keyWatch) appendAfterPong(buf []byte, ping string) []byte {
-	if w == nil {
-		return buf
-	}
-	buf = frame.AppendSeen(buf, frame.View{Offset: math.MaxInt64, Clock: time.Since(w.began)})
-	limit := frame.QuietAfter // a repeated check must succeed on a slow link too
-	if w.checkedAt.Equal(w.heldAt) {
-		limit = frame.OnTime
-	}
-	switch {
-	case ping != pingCheck || w.heldAt.IsZero():
-	case time.Since(w.checkedAt) > limit: // newer output may be queued behind this Pong
-		w.noteKey()
-		return w.appendCheck(buf)
-	default:
-		w.f.input.releaseKeys(false, time.Since(w.heldAt) <= frame.OnTime)
-		w.heldAt = time.Time{}
-	}
-	return buf
-}
+var errSlept = errors.New("this computer was asleep")
 
-// noteKey starts the wait for an answer. It reports whether the key follows a long silence of the session host.
-func (w *keyWatch) noteKey() (isQuiet bool) {
+// noteKey starts the wait for an answer. It returns errSlept if the key needs a new connection, which shows whether the user
+// missed output.
+func (w *keyWatch) noteKey() error {
+	if w == nil {
+		return nil
+	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.busy {
-		return false
+	w.expectAnswer()
+	if w.slept {
+		return errSlept
 	}
-	isQuiet = time.Since(w.heardAt) >= frame.QuietAfter
-	if w.state == answered {
+	if w.state == answered && !w.busy {
 		w.state = unanswered
 		w.timer.Reset(probeAfter)
 	}
-	return isQuiet
+	return nil
+}
+
+// end describes the connection, which has just ended.
+func (w *keyWatch) end() endedConn {
+	if w == nil {
+		return endedConn{}
+	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.expectAnswer()
+	return endedConn{began: w.began, silentSince: w.silentSince, ended: wallClock()}
 }
 
 // due delivers when escalate must be called.

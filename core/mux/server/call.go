@@ -216,6 +216,9 @@ var errDown = errors.New("there is no connection")
 // Do is the in-process equivalent of mux.Server.Do. h.Key must be the digest of the SSH configuration that
 // "route" returns (see mux.KeyOf).
 func (c *Call) Do(ctx context.Context, h mux.Hello, route mux.Route) (net.Conn, *mux.Answer, error) {
+	if h.Op == mux.OpState {
+		return nil, &mux.Answer{State: c.server.connState(h)}, nil
+	}
 	if h.Op != mux.OpStream && h.Op != mux.OpToken {
 		return nil, nil, fault.Usagef("unknown request %q", h.Op)
 	}

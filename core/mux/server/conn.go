@@ -44,6 +44,9 @@ type sharedConn struct {
 	clients int
 	busy    int // the number of background tasks that use the connection
 	agents  map[agentKey]*agent
+
+	streams     []string  // the mux.Hello.Command of each open stream
+	abandonedAt time.Time // see wire.ConnState
 }
 
 // agentKey distinguishes the agents that are reachable over the same SSH connection.
@@ -60,15 +63,19 @@ type attempt struct {
 	output  *dialOutput
 }
 
+func connKey(h mux.Hello) string {
+	if h.Sudo { // the user's own agent on that host needs another connection
+		return h.Key + " sudo"
+	}
+	return h.Key
+}
+
 // sharedConn returns the shared connection for the route in h, creating it if necessary, and registers
 // the caller as one of its clients.
 func (s *Server) sharedConn(h mux.Hello) (*sharedConn, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	key := h.Key
-	if h.Sudo { // the person's own agent on that host needs another connection
-		key += " sudo"
-	}
+	key := connKey(h)
 	w := s.conns[key]
 	if w == nil {
 		if len(s.conns) >= s.maxConns && !s.evict() {
@@ -260,7 +267,10 @@ func (s *Server) dial(w *sharedConn, a *requester) *attempt {
 			return
 		}
 		t.output.markDialed()
-		w.discard() // close the old, unresponsive connection, if any (see expectAnswer)
+		if w.live() != nil { // the old connection is still silent (see expectAnswer)
+			w.abandonedAt = time.Now()
+		}
+		w.discard()
 		t.conn, w.conn, w.dead, w.output = conn, conn, conn.Done(), t.output
 		w.trust = mark
 	})
@@ -282,6 +292,7 @@ func (w *sharedConn) discard() {
 		return
 	}
 	if conn != nil {
+		w.abandonedAt = cmp.Or(conn.TimedOutAt(), w.abandonedAt)
 		w.conn = nil
 		w.dead = nil
 		w.since = time.Now()

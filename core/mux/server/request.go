@@ -197,6 +197,7 @@ func (a *requester) reach(ctx context.Context) (far net.Conn, m *mux.Answer, lea
 	if err != nil {
 		return nil, nil, nil, err
 	}
+	leave = w.addStream(a.hello.Command)
 	m = &mux.Answer{}
 	err = a.onAgent(ctx, w, func(g *agent) error {
 		tok, warning, err := g.tokenOf(ctx, a.hello.Renew)
@@ -209,10 +210,10 @@ func (a *requester) reach(ctx context.Context) (far net.Conn, m *mux.Answer, lea
 		return err
 	})
 	if err != nil {
-		w.leave()
+		leave()
 		return nil, nil, nil, err
 	}
-	return far, m, w.leave, nil
+	return far, m, leave, nil
 }
 
 // onAgent calls do() with the agent. If the SSH connection ends meanwhile, onAgent reconnects and

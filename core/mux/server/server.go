@@ -296,6 +296,8 @@ func (s *Server) client(ctx context.Context, c net.Conn) {
 		s.call(ctx, h, c)
 	case mux.OpStatus:
 		a.answer(mux.Answer{Mux: s.status()})
+	case mux.OpState:
+		a.answer(mux.Answer{State: s.connState(h)})
 	case mux.OpForget:
 		s.forget(h.Plane)
 		a.answer(mux.Answer{})

@@ -87,7 +87,7 @@ func Run(parent context.Context, agent *reach.Agent, streams Streams, transfer T
 	local := localStreams(agent, streams)
 	local.Signals = forwarded
 	status := NewStatusLine(c.Call, agent.Target.Name())
-	shown := &display{w: local.Stdout, status: status}
+	shown := &display{w: local.Stdout, status: status, redraws: make(chan struct{}, 1)}
 	if local.Terminal && (streams.Pty || streams.HadPTY) {
 		local.Stdout = shown
 	}
@@ -105,7 +105,7 @@ func Run(parent context.Context, agent *reach.Agent, streams Streams, transfer T
 		// A pipe may lead to the terminal, as tee does, and the terminal would then answer old queries.
 		local.Terminal = local.Terminal || (streams.FromOldest && !isFile(agent.One.Out))
 		var err error
-		if restoreTerminal, err = terminal(c.Call, &local, streams.DetachKey, status, disconnect); err != nil {
+		if restoreTerminal, err = terminal(c.Call, &local, streams.DetachKey, shown, disconnect); err != nil {
 			return err
 		}
 		local.Notice = func(text string) { // a terminal in raw mode needs \r\n
@@ -115,9 +115,9 @@ func Run(parent context.Context, agent *reach.Agent, streams Streams, transfer T
 		if local.Watched && command.IsTerminal(c.Stderr) {
 			announce = shown.announce
 		}
-		local.Keyboard = guardKeys(c.Call, announce)
+		local.Keyboard = guardKeys(agent, shown, announce)
 	case streams.Input:
-		local.Keyboard = guardKeys(c.Call, agent.NoteConnection)
+		local.Keyboard = guardKeys(agent, shown, agent.NoteConnection)
 		input := &terminalInput{terminal: c.Stdin, leave: disconnect}
 		local.Stdin = input
 		local.Connected = func(bool) { status.connected(&input.question) }

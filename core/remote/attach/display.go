@@ -18,8 +18,9 @@ import (
 // display copies a session's output to the terminal, and records which modes the output changes. fleet can then reset
 // them if the person leaves a full-screen program.
 type display struct {
-	w      io.Writer
-	status *StatusLine
+	w       io.Writer
+	status  *StatusLine
+	redraws chan struct{} // has a value while the program should redraw its screen
 
 	mu        sync.Mutex
 	output    ansi.Tracker
@@ -35,9 +36,7 @@ func (d *display) Write(p []byte) (int, error) {
 	}
 	n, err := d.w.Write(p) // write before parsing, so that echoed keystrokes are not delayed
 	d.output.Scan(p[:n])
-	if d.note != discardingKeys && time.Now().After(d.noteUntil) {
-		d.note = ""
-	}
+	d.dropExpiredNote()
 	if last, _ := utf8.DecodeLastRune(p); last != utf8.RuneError { // not within a character
 		d.drawNote()
 	}
@@ -47,14 +46,48 @@ func (d *display) Write(p []byte) (int, error) {
 // noteLasts is how long a note stays visible while the program keeps printing.
 const noteLasts = 5 * time.Second
 
-// announce shows a note without moving the program's output. The first output after noteLasts removes it, except
-// that discardingKeys stays until the next note.
+// announce shows a note without moving the program's output. It is removed after noteLasts, or on the main screen by
+// the first output after that. discardingKeys stays until the next note.
 func (d *display) announce(text string) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.note = text
 	d.noteUntil = time.Now().Add(noteLasts)
 	d.drawNote()
+	time.AfterFunc(noteLasts, d.expireOnTop) // it writes nothing, so it may outlive the session
+}
+
+func (d *display) expireOnTop() {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.output.Modes.IsAlternate() {
+		d.dropExpiredNote()
+	}
+}
+
+// dropExpiredNote requires the mutex.
+func (d *display) dropExpiredNote() {
+	if d.note != "" && d.note != discardingKeys && !time.Now().Before(d.noteUntil) {
+		d.note = ""
+		d.requestRedraw()
+	}
+}
+
+// repair restores the row of a full-screen program that the status line has erased.
+func (d *display) repair() {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.requestRedraw()
+}
+
+// requestRedraw requires the mutex.
+func (d *display) requestRedraw() {
+	if d.output.Modes.IsAlternate() {
+		select {
+		case d.redraws <- struct{}{}:
+		default:
+		}
+	}
 }
 
 func (d *display) drawNote() {

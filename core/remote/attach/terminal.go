@@ -7,6 +7,7 @@ import (
 	"os"
 	"os/signal"
 	"syscall"
+	"time"
 
 	"golang.org/x/term"
 
@@ -19,7 +20,7 @@ var errTerminal = errors.New("cannot use the terminal")
 // terminal prepares the person's terminal for a session. It switches to raw mode once the session is
 // connected, and forwards window size changes. It also watches the input for the detach key (see keyboard).
 // restore() returns the terminal to its previous state.
-func terminal(c *command.Call, at *agentclient.Attachment, detach DetachKey, status *StatusLine, cancel context.CancelCauseFunc) (restore func(), err error) {
+func terminal(c *command.Call, at *agentclient.Attachment, detach DetachKey, shown *display, cancel context.CancelCauseFunc) (restore func(), err error) {
 	fd := int(c.Stdin.(interface{ Fd() uintptr }).Fd())
 	size := func() (s agentclient.Size) {
 		if cols, rows, err := term.GetSize(fd); err == nil {
@@ -42,18 +43,7 @@ func terminal(c *command.Call, at *agentclient.Attachment, detach DetachKey, sta
 	signal.Notify(winch, syscall.SIGWINCH)
 	go func() {
 		defer close(ended)
-		for {
-			select {
-			case <-done:
-				return
-			case <-winch:
-				select {
-				case sizes <- size():
-				case <-done:
-					return
-				}
-			}
-		}
+		forwardSizes(size, winch, shown.redraws, sizes, done)
 	}()
 	at.Size = size()
 	at.Sizes = sizes
@@ -61,7 +51,7 @@ func terminal(c *command.Call, at *agentclient.Attachment, detach DetachKey, sta
 	at.Stdin = input
 	raw := false
 	at.Connected = func(connected bool) {
-		status.connected(&input.question)
+		shown.status.connected(&input.question)
 		input.offline.Store(!connected)
 		if connected && !raw {
 			raw = true
@@ -76,4 +66,34 @@ func terminal(c *command.Call, at *agentclient.Attachment, detach DetachKey, sta
 		<-ended
 		term.Restore(fd, state)
 	}, nil
+}
+
+// redrawPause is how long a program has to notice a change of the size.
+const redrawPause = 200 * time.Millisecond
+
+// forwardSizes sends the window's size after each change, until done is closed. For a redraw, it takes a row away for a
+// moment, as the session host does after a reconnect.
+func forwardSizes(size func() agentclient.Size, changes <-chan os.Signal, redraws <-chan struct{}, sizes chan<- agentclient.Size, done <-chan struct{}) {
+	var restore <-chan time.Time
+	for {
+		shrinks := false
+		select {
+		case <-done:
+			return
+		case <-changes:
+		case <-restore:
+		case <-redraws:
+			shrinks = true
+			restore = time.After(redrawPause)
+		}
+		next := size()
+		if shrinks && next.Rows > 1 {
+			next.Rows--
+		}
+		select {
+		case sizes <- next:
+		case <-done:
+			return
+		}
+	}
 }

@@ -6,7 +6,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"fleet.example/fleet/core/client/agentclient"
-	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/remote/reach"
 )
 
 // Both notices fit in 80 columns with a short machine name. The second is longer, so that it covers the first.
@@ -16,13 +16,17 @@ const (
 )
 
 // guardKeys returns the hooks with which a session drops keys that were typed at an outdated screen.
-func guardKeys(c *command.Call, announce func(text string)) *agentclient.Keyboard {
-	fd := int(c.Stdin.(interface{ Fd() uintptr }).Fd())
-	return &agentclient.Keyboard{
-		Drain:      func() bool { return drain(fd) },
+func guardKeys(agent *reach.Agent, shown *display, announce func(text string)) *agentclient.Keyboard {
+	hooks := &agentclient.Keyboard{
 		Discarding: func() { announce(discardingKeys) },
 		Discarded:  func() { announce(discardedKeys) },
+		Recovered:  shown.repair,
 	}
+	if reach.AnnouncedWait(agent.Target) { // the user may have pressed Enter out of impatience
+		fd := int(agent.One.Stdin.(interface{ Fd() uintptr }).Fd())
+		hooks.Drain = func() bool { return drain(fd) }
+	}
+	return hooks
 }
 
 // drain reads the input that waits in a terminal, and reports whether there was any.

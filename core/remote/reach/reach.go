@@ -189,7 +189,7 @@ type linked struct {
 	ahead net.Conn    // an unused stream that Token opened, kept for the next Dial
 	token secret.Text // the token that came with that stream
 	// dialed is true after the first Dial. Later calls ask the mux for a new stream, because a stream that it
-	// opened in advance may be dead. A forward takes that risk.
+	// opened in advance may be dead. See agentclient.AcceptsSpare for the exceptions.
 	dialed bool
 	warned bool
 	// reached is true once a request has reached the machine.
@@ -334,6 +334,20 @@ func (t *linked) Control(ctx context.Context, verb string) (*wire.AgentStatus, e
 		return nil, err
 	}
 	return a.Status, conn.Close()
+}
+
+// ConnState is called by agentclient.StateOf.
+func (t *linked) ConnState(ctx context.Context) wire.ConnState {
+	h := t.hello
+	h.Op = mux.OpState
+	conn, a, err := t.host.Do(ctx, h, nil)
+	if err != nil { // the command's streams fail too, and report why
+		return wire.ConnState{}
+	}
+	if conn != nil {
+		conn.Close()
+	}
+	return a.State
 }
 
 func (t *linked) Close() error {

@@ -30,6 +30,12 @@ func IsRelayed(t Target) bool {
 	return is
 }
 
+// AnnouncedWait reports whether fleet told the user that it was waiting for a relay to the target.
+func AnnouncedWait(t Target) bool {
+	relay, is := t.(interface{ AnnouncedWait() bool })
+	return is && relay.AnnouncedWait()
+}
+
 // Reach finds machines and connects to their agents.
 type Reach struct {
 	// Find resolves a MACHINE argument.

@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"fleet.example/fleet/core/client/agentclient"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
@@ -46,6 +47,14 @@ func newLasting(m *opener, first *target) *lasting {
 
 // Relayed marks the target for reach.IsRelayed.
 func (l *lasting) Relayed() {}
+
+// AnnouncedWait is called by reach.AnnouncedWait.
+func (l *lasting) AnnouncedWait() bool { return l.opener.announced.Load() }
+
+// ConnState is called by agentclient.StateOf.
+func (l *lasting) ConnState(ctx context.Context) wire.ConnState {
+	return agentclient.StateOf(ctx, l.current.Load().Target)
+}
 
 // Attend is called by reach.Agent.Attend.
 func (l *lasting) Attend(p reach.Person) { l.opener.person.Store(&p) }
@@ -159,6 +168,7 @@ func (m *opener) forgetFailures() {
 
 // notef tells the person why the command waits.
 func (m *opener) notef(c *command.Call, format string, args ...any) {
+	m.announced.Store(true)
 	if person := m.person.Load(); person != nil {
 		(*person).Status(fmt.Sprintf(format, args...))
 	} else {

@@ -78,8 +78,9 @@ type opener struct {
 	asked  bool
 	failed map[string]error // why a machine has got no order
 
-	person   atomic.Pointer[reach.Person] // see lasting.Attend
-	mayLogIn atomic.Bool                  // the person has agreed, and the plane has not answered yet
+	person    atomic.Pointer[reach.Person] // see lasting.Attend
+	mayLogIn  atomic.Bool                  // the person has agreed, and the plane has not answered yet
+	announced atomic.Bool                  // notef was called
 
 	unusedMu sync.Mutex
 	unused   map[string]*localstate.Relay // asked for by this command, and not connected yet

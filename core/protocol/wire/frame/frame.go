@@ -14,7 +14,7 @@
 //	  Ack       u64 offset: this client has all output below it
 //	  Ping      up to 64 bytes, which Pong returns
 //	  Received  empty; answers Exit, see AttachRequest.Confirms
-//	  Seen      u64 offset, u64 milliseconds, u8 flags: see View
+//	  Seen      ignored; only released clients send it
 //	session host → client
 //	  Attached  JSON AttachedAnswer; answers Attach
 //	  Stdout    u64 offset, bytes of output
@@ -124,17 +124,10 @@ const (
 // Heartbeat is the longest pause between the frames of a client with AttachRequest.Confirms.
 const Heartbeat = 30 * time.Second
 
-const (
-	// OnTime is the longest round trip of a working connection.
-	OnTime = 2 * time.Second
-	// QuietAfter is how long a client must have received nothing before it sets View.Quiet.
-	QuietAfter = 5 * time.Second
-)
+// MaxStall is the silence from which a connection counts as lost, and keys typed meanwhile may be discarded.
+const MaxStall = 30 * time.Second
 
-const (
-	headerLen = 5
-	seenLen   = 17
-)
+const headerLen = 5
 
 // DataRoom is how many bytes the caller of PutData must leave free before the data.
 const DataRoom = headerLen + 8
@@ -180,14 +173,6 @@ type Skipped struct {
 	Whole bool `json:"whole,omitempty"`
 }
 
-// View is the payload of Seen. It says what the user saw when typing the keys that follow. If the keys are stale, the
-// session host closes the connection without reading them.
-type View struct {
-	Offset int64         // the output below this offset was on the screen
-	Clock  time.Duration // the time since Attached arrived
-	Quiet  bool          // the client has received nothing for QuietAfter, so it should have all but the newest output
-}
-
 // AttachedAnswer is the payload of Attached.
 type AttachedAnswer struct {
 	Session string `json:"session"`
@@ -206,7 +191,7 @@ type AttachedAnswer struct {
 	Confirm bool `json:"confirm,omitempty"`
 	// Text confirms AttachRequest.Text.
 	Text bool `json:"text,omitempty"`
-	// TimesOutput says that output in flight does not make a key with View.Quiet stale.
+	// TimesOutput stops released clients from holding back the first key after a pause.
 	TimesOutput bool `json:"times_output,omitempty"`
 }
 
@@ -368,27 +353,6 @@ func AppendOffset(b []byte, t Type, offset int64) []byte {
 func AppendLost(b []byte, from, to int64) []byte {
 	p := binary.BigEndian.AppendUint64(nil, uint64(from))
 	return Append(b, Lost, binary.BigEndian.AppendUint64(p, uint64(to)))
-}
-
-// AppendSeen appends a Seen frame.
-func AppendSeen(b []byte, view View) []byte {
-	p := binary.BigEndian.AppendUint64(make([]byte, 0, seenLen), uint64(view.Offset))
-	p = binary.BigEndian.AppendUint64(p, uint64(view.Clock.Milliseconds()))
-	var flags byte
-	if view.Quiet {
-		flags = 1
-	}
-	return Append(b, Seen, append(p, flags))
-}
-
-// ParseSeen reads the payload of Seen.
-func ParseSeen(p []byte) (View, error) {
-	if len(p) < seenLen {
-		return View{}, fmt.Errorf("%w: a Seen frame has %d bytes, not %d", ErrMalformed, len(p), seenLen)
-	}
-	offset, err := parseOffset(p)
-	clock := time.Duration(binary.BigEndian.Uint64(p[8:])) * time.Millisecond
-	return View{Offset: offset, Clock: clock, Quiet: p[16]&1 != 0}, err
 }
 
 // AppendResize appends a Resize frame.

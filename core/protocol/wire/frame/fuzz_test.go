@@ -9,7 +9,7 @@ import (
 func FuzzPayloads(f *testing.F) {
 	f.Add([]byte{0, 0, 0, 0, 0, 0, 0, 7, 'a'})
 	f.Add(bytes.Repeat([]byte{0xff}, 16))
-	f.Add(make([]byte, seenLen))
+	f.Add(make([]byte, 17))
 	f.Add([]byte{0, 0, 0, 0, 0, 0, 0, 9, 0, 0, 0, 0, 0, 0, 0, 1})
 	f.Add([]byte(`{"code":1}`))
 	f.Fuzz(func(t *testing.T, p []byte) {
@@ -17,9 +17,8 @@ func FuzzPayloads(f *testing.F) {
 		only, offsetErr := ParseOffset(p)
 		from, to, lostErr := ParseLost(p)
 		_, _, resizeErr := ParseResize(p)
-		_, seenErr := ParseSeen(p)
 		var exit ExitStatus
-		for _, err := range []error{dataErr, offsetErr, lostErr, resizeErr, seenErr, ParseJSON(p, &exit)} {
+		for _, err := range []error{dataErr, offsetErr, lostErr, resizeErr, ParseJSON(p, &exit)} {
 			if err != nil && !errors.Is(err, ErrMalformed) {
 				t.Errorf("parsing a payload: got %v, want no error or ErrMalformed", err)
 			}

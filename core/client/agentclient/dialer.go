@@ -1,0 +1,32 @@
+package agentclient
+
+import (
+	"context"
+	"net"
+
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/secret"
+)
+
+// Dialer connects to the agent of one machine and provides tokens for it.
+type Dialer interface {
+	// Dial opens a connection to agent.sock.
+	Dial(ctx context.Context) (net.Conn, error)
+	// Token returns a token for the agent's API. If `renew` is true, the agent rejected the previous token, and
+	// the method must get a new one.
+	Token(ctx context.Context, renew bool) (secret.Text, error)
+}
+
+// sharingDialer is a Dialer whose streams share one network connection.
+type sharingDialer interface {
+	ConnState(ctx context.Context) wire.ConnState
+}
+
+// StateOf describes the connection that carries a Dialer's streams, without contacting the machine. It returns the zero
+// value if the state is unknown.
+func StateOf(ctx context.Context, d Dialer) wire.ConnState {
+	if sharing, is := d.(sharingDialer); is {
+		return sharing.ConnState(ctx)
+	}
+	return wire.ConnState{}
+}
