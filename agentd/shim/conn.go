@@ -30,6 +30,8 @@ type conn struct {
 	nc         net.Conn // replaced under session.mu when a client is handed over
 	attached   atomic.Bool
 	request    frame.AttachRequest // written once, under session.mu
+	writer     *writer             // likewise; nil if the client sends no input
+	inputFrom  int64               // how much of its input had arrived when it attached
 	size       windowSize          // of the client's terminal; only the receiving goroutine uses it
 	silent     atomic.Bool         // see setSilent
 	away       atomic.Bool         // see setAway
@@ -152,6 +154,10 @@ func (c *conn) attach(a frame.AttachRequest) (st outputspool.State, from int64, 
 	if from < 0 || from > st.End {
 		from = st.End
 	}
+	if err := c.claimInput(a); err != nil {
+		return st, 0, err
+	}
+	c.forgiveReplies(from, st.End) // the client strips the queries from missed output
 	s.stopAwaitingClient()
 	c.request = a
 	c.outbox.tail = tailState{redraw: a.Redraw}
@@ -160,6 +166,18 @@ func (c *conn) attach(a frame.AttachRequest) (st outputspool.State, from int64, 
 	c.attached.Store(true)
 	s.noteAttached(c, st.End)
 	return st, from, nil
+}
+
+// claimInput sets c.writer. The caller holds session.mu.
+func (c *conn) claimInput(a frame.AttachRequest) (err error) {
+	if c.s.input == nil || a.Writer == "" {
+		return nil
+	}
+	c.writer, c.inputFrom, err = c.s.input.claim(a.Writer, c)
+	if err == nil && !a.Reconnect {
+		c.noteActive()
+	}
+	return err
 }
 
 // follow serves one attached client. This goroutine sends, and another one receives.
@@ -178,16 +196,10 @@ func (c *conn) follow(r *frame.Reader, a frame.AttachRequest) {
 	if a.Tail {
 		answer.AckEvery = frame.MaxData
 	}
-	var w *writer
-	if c.s.input != nil {
-		answer.Input = c.s.input.w != nil
-		if a.Writer != "" {
-			if w, answer.Stdin, err = c.s.input.claim(a.Writer, c); err != nil {
-				c.refuse(wire.CodeBusy, err)
-				return
-			}
-			defer c.s.input.release(w, c)
-		}
+	answer.Input = c.s.input != nil && c.s.input.w != nil
+	answer.Stdin = c.inputFrom
+	if c.writer != nil {
+		defer c.s.input.release(c.writer, c)
 	}
 	c.size = windowSize{a.Rows, a.Cols}
 	if !a.Reconnect || c.s.clients() == 1 {
@@ -199,7 +211,7 @@ func (c *conn) follow(r *frame.Reader, a frame.AttachRequest) {
 	received := make(chan struct{})
 	go func() { // this goroutine ends when the connection is closed below
 		defer close(received)
-		if err := c.receive(r, w); err != nil {
+		if err := c.receive(r, c.writer); err != nil {
 			c.fail(err)
 		} else {
 			close(c.clientLeft)

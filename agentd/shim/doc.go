@@ -56,6 +56,7 @@
 //   - A returning terminal gets the transcript (transcript.go). One that falls behind gets the tracked modes and the
 //     latest output (tail.go). The program then redraws, except on the main screen after a transcript.
 //   - While no user is attached, the session host reports lost focus and answers terminal queries (standin.go).
+//     Of several windows, only one answers (replies.go).
 //   - A client upgrades its HTTP request. agentd then passes the connection to the session host. If the session host is
 //     too old for that, agentd copies the bytes between the two.
 //   - The session host protocol (`core/protocol/wire/frame`) is frozen. A version directory is not removed while

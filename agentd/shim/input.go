@@ -39,11 +39,13 @@ type writer struct {
 	ended          bool      // the end of this writer's input has been received
 	conn           *conn     // nil while the writer is disconnected
 	disconnectedAt time.Time // when the last connection was closed
+	replies        replyFilter
 }
 
 type inputItem struct {
 	from *writer
 	data []byte
+	size int // how many of the writer's bytes this item stands for
 	eof  bool
 }
 
@@ -131,7 +133,7 @@ func (in *input) offer(w *writer, c *conn, offset int64, data []byte, eof bool) 
 		return nil
 	}
 	if len(data) > 0 {
-		in.queue = append(in.queue, inputItem{from: w, data: append([]byte(nil), data...)})
+		in.queue = append(in.queue, inputItem{from: w, data: w.replies.filter(data), size: len(data)})
 	}
 	if eof && !w.ended { // queue EOF only once, although a client that reconnects sends it again
 		w.ended = true
@@ -152,7 +154,7 @@ func (in *input) inject(from *writer, text string) {
 		return
 	}
 	from.received += int64(len(text))
-	in.queue = append(in.queue, inputItem{from: from, data: []byte(text)})
+	in.queue = append(in.queue, inputItem{from: from, data: []byte(text), size: len(text)})
 	select {
 	case in.wake <- struct{}{}:
 	default:
@@ -188,7 +190,7 @@ func (in *input) run() {
 		}
 		_, err := in.w.Write(next.data)
 		in.mu.Lock()
-		next.from.taken += int64(len(next.data))
+		next.from.taken += int64(next.size)
 		next.from.conn.acknowledge(next.from.taken)
 		in.mu.Unlock()
 		if err != nil { // the command has closed its input

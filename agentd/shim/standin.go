@@ -125,7 +125,9 @@ func (s *session) answer(q query) {
 		if !st.isAttended {
 			st.send(report{text: ansi.FocusOut})
 		}
-	case !st.expectsClient && !s.hasUserBefore(q.end):
+	case st.expectsClient || s.hasUserBefore(q.end):
+		s.chooseAnswerer(q)
+	case q.kind == ansi.CursorQuery || q.kind.FixedAnswer() != "":
 		for c := range s.conns {
 			if c.isInteractive() && c.away.Load() { // if it returns, it reconnects and strips the query
 				c.nc.Close()

@@ -1,6 +1,7 @@
 package shim
 
 import (
+	"cmp"
 	"io"
 	"net"
 	"strings"
@@ -43,7 +44,7 @@ func (x *standInTest) expect(when, want string) {
 
 // window attaches a user's terminal, which answers nothing and sends no heartbeat.
 func (x *standInTest) window(request frame.AttachRequest) net.Conn {
-	request.Writer = "user"
+	request.Writer = cmp.Or(request.Writer, "user")
 	request.Confirms = true
 	nc, _ := x.attachWith(x.t, request)
 	go io.Copy(io.Discard, nc)

@@ -60,6 +60,7 @@ func (c *conn) skipIfBehind(b []byte) []byte {
 	}
 	o.next.Close()
 	o.next = c.s.spool.Cursor(skip.To)
+	c.forgiveReplies(skip.From, skip.To)
 	o.tail.skipEnd = skip.To
 	o.tail.missedEnd = skip.To
 	o.tail.redraw = true

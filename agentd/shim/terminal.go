@@ -104,7 +104,7 @@ func (t *terminal) advance(output []byte) {
 }
 
 func (t *terminal) noteQuery(kind ansi.Query, end int) {
-	if len(t.asked) < maxReports {
+	if len(t.asked) < maxOwed {
 		t.asked = append(t.asked, query{kind, t.scanned + int64(end)})
 	}
 }

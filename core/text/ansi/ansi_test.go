@@ -54,6 +54,8 @@ func TestTitlesAndAlerts(t *testing.T) {
 func TestReportsAreNotTyped(t *testing.T) {
 	for input, want := range map[string]bool{
 		"a": true, "\x1b": true, "\x1b[A": true, "\x1b[97;5u": true, "\x1b[200~text": true,
+		"\x1b[<35;10;5M\x1b[<35;11;5M": false, "\x1b[MC!!\x1b[MC\xff!": false, "\x1b[67;10;5M": false, "\x1b]11;rg": false,
+		"\x1b[<0;10;5M": true, "\x1b[M !!": true, "\x1b[<35;10;5My": true, "\x1b[Iy": true,
 		"": false, "\x1b[O": false, "\x1b[3;1R": false, "\x1b[?1u": false, "\x1b]11;rgb:0/0/0\a": false, "\x1b[97;1:3u": false,
 	} {
 		if IsTyped([]byte(input)) != want {
@@ -80,12 +82,16 @@ func TestWithoutKeys(t *testing.T) {
 
 // FuzzTracker checks the package's invariant.
 func FuzzTracker(f *testing.F) {
-	for _, s := range []string{"", "\x1b[?1049;1000h\x1b[?25l", "\x1b[?1049h\x1b[?1049l", "\x1b[?2004h\x1b[?10", "\x1b[>7u\x1b[>4;2m\x1b]0;"} {
+	for _, s := range []string{"", "\x1b]11;?\a\x1b[6n", "\x1bP1+r\x1bP+q6b\x1b", "\x1b[?1049;1000h\x1b[?25l", "\x1b[?1049h\x1b[?1049l", "\x1b[?2004h\x1b[?10", "\x1b[>7u\x1b[>4;2m\x1b]0;"} {
 		f.Add(s)
 	}
 	f.Fuzz(func(t *testing.T, output string) {
 		IsTyped([]byte(output))
-		var split Tracker
+		split := Tracker{OnQuery: func(q Query, end int) {
+			if size, _ := q.Reply([]byte(output)); size > len(output) {
+				t.Errorf("the reply to %q has %d bytes", q, size)
+			}
+		}}
 		for _, b := range []byte(output) {
 			split.Scan([]byte{b})
 		}

@@ -92,16 +92,45 @@ func nth(list, separator string, n int) string {
 	return item
 }
 
-// IsTyped reports whether a piece of input begins with an action of a person, and not with a report of the terminal.
+// IsTyped reports whether a piece of input contains an action of a user. The terminal's reports and mouse movements do not count.
 func IsTyped(input []byte) bool {
-	if len(input) < 3 || input[0] != Escape {
-		return len(input) > 0
+	for len(input) > 0 {
+		if size := mouseMotion(input); size > 0 {
+			input = input[size:]
+			continue
+		}
+		key, size := firstKey(input)
+		if key != NoKey {
+			isCutReport := size == 1 && key == Escape && len(input) > 2 && strings.IndexByte("[]P_", input[1]) >= 0
+			return !isCutReport
+		}
+		input = input[size:]
 	}
-	if input[1] != '[' {
-		return strings.IndexByte("]P_", input[1]) < 0
+	return false
+}
+
+// mouseMotion returns the length of the mouse movement at the start of the input, or 0.
+func mouseMotion(input []byte) int {
+	const motion, offset, x10Size = 32, 32, 6
+	_, size := firstKey(input)
+	if size < 3 || input[1] != '[' || (input[size-1] != 'M' && input[size-1] != 'm') {
+		return 0
 	}
-	final := slices.IndexFunc(input[2:], func(b byte) bool { return b >= '@' })
-	return final >= 0 && KeyOf(input[:2+final+1]) != NoKey
+	first := nth(string(input[2:size-1]), ";", 0)
+	button := 0
+	switch {
+	case strings.HasPrefix(first, "<"): // the SGR encoding
+		button = number(first[1:])
+	case first != "": // urxvt's
+		button = number(first) - offset
+	case len(input) >= x10Size:
+		button = int(input[3]) - offset
+		size = x10Size
+	}
+	if button&motion == 0 {
+		return 0
+	}
+	return size
 }
 
 // WithoutKeys removes what a user typed from a terminal's input. It keeps Ctrl-C, the terminal's reports, for which a program

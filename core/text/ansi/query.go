@@ -1,22 +1,35 @@
 package ansi
 
 import (
+	"bytes"
 	"slices"
+	"strconv"
 	"strings"
 )
 
-// Query is a control sequence to which a terminal responds with input.
-type Query int
+// Query is a request to which a terminal responds with input. Its value is the form of that reply, after the ESC. In a control
+// sequence, "*" stands for numeric parameters. For a control string, the value is only the beginning.
+type Query string
 
 // The queries that programs commonly wait for.
 const (
-	noQuery Query = iota
-	CursorQuery
-	StatusQuery
-	AttributesQuery
-	VersionQuery // the secondary device attributes
-	FocusQuery   // enables focus reports
+	noQuery         Query = ""
+	CursorQuery     Query = "[*R"
+	StatusQuery     Query = "[*n"
+	AttributesQuery Query = "[?*c"
+	VersionQuery    Query = "[>*c"  // the secondary device attributes
+	FocusQuery      Query = "focus" // enables focus reports, which are not replies
 )
+
+// fixedQueries maps control sequences, without ESC [, to their replies.
+var fixedQueries = map[string]Query{
+	"6n": CursorQuery, "5n": StatusQuery, "?6n": "[?*R",
+	"c": AttributesQuery, "0c": AttributesQuery, ">c": VersionQuery, ">0c": VersionQuery, "=c": "P!|", "=0c": "P!|",
+	">q": "P>|", ">0q": "P>|", // the terminal's name
+	"?u": "[?*u", "?4m": "[>4*m", // keyboard protocols
+	"?996n": "[?997*n",                                                                               // the color scheme
+	"13t":   "[3;*t", "14t": "[4;*t", "15t": "[5;*t", "16t": "[6;*t", "18t": "[8;*t", "19t": "[9;*t", // position and sizes
+}
 
 // The reports of a terminal whose window gains or loses focus.
 const (
@@ -25,21 +38,82 @@ const (
 )
 
 // queryOf classifies a control sequence.
-func queryOf(parameters string, final byte) Query {
-	switch parameters + string(final) {
-	case "6n":
-		return CursorQuery
-	case "5n":
-		return StatusQuery
-	case "c", "0c":
-		return AttributesQuery
-	case ">c", ">0c":
-		return VersionQuery
+func queryOf(parameters []byte, final byte) Query {
+	isPrivate := len(parameters) > 0 && parameters[0] == '?'
+	if !isPrivate && strings.IndexByte("ncqtp", final) < 0 { // most output sets colors or moves the cursor
+		return noQuery
 	}
-	if modes, isPrivate := strings.CutPrefix(parameters, "?"); isPrivate && final == 'h' && slices.Contains(strings.Split(modes, ";"), "1004") {
+	text := string(parameters)
+	switch mode, asksMode := strings.CutSuffix(text, "$"); {
+	case asksMode && final == 'p':
+		return Query("[" + mode + ";*$y")
+	case final == 'S': // graphics attributes
+		return "[?*S"
+	case final == 'h' && slices.Contains(strings.Split(text[1:], ";"), "1004"):
 		return FocusQuery
 	}
-	return noQuery
+	return fixedQueries[text+string(final)]
+}
+
+// queriesOfString classifies a control string, which can hold several queries.
+func queriesOfString(introducer byte, text string) (queries []Query) {
+	fields := strings.Split(text, ";")
+	switch {
+	case introducer == 'P' && strings.HasPrefix(text, "$q"): // a setting
+		return []Query{"P*$r"}
+	case introducer == 'P' && strings.HasPrefix(text, "+q"): // terminfo capabilities
+		return slices.Repeat([]Query{"P*+r"}, len(fields))
+	case introducer == '_' && strings.HasPrefix(text, "G") && strings.Contains(fields[0], "a=q"): // kitty's graphics
+		return []Query{"_G"}
+	case introducer != ']':
+		return nil
+	}
+	code := number(fields[0])
+	for i, field := range fields[1:] {
+		switch {
+		case field != "?":
+		case code == 4, code == 5, code == 52: // the palette and the clipboard
+			queries = append(queries, Query("]"+fields[0]+";"))
+		case code >= 10 && code <= 19: // each further field means the next color
+			queries = append(queries, Query("]"+strconv.Itoa(code+i)+";"))
+		}
+	}
+	return queries
+}
+
+// Reply returns the length of the reply to q at the start of the input, or 0. isCut says that the input ends inside what could
+// be that reply. Escape alone or with one more byte is always a key.
+func (q Query) Reply(input []byte) (size int, isCut bool) {
+	if len(input) < 3 || input[0] != Escape {
+		return 0, false
+	}
+	rest := input[1:]
+	for _, want := range []byte(q) {
+		switch {
+		case want == '*':
+			rest = bytes.TrimLeft(rest, "0123456789;")
+		case len(rest) == 0:
+			return 0, true
+		case rest[0] != want:
+			return 0, false
+		default:
+			rest = rest[1:]
+		}
+	}
+	size = len(input) - len(rest)
+	if input[1] == '[' {
+		return size, false
+	}
+	end := slices.IndexFunc(rest, func(b byte) bool { return b < ' ' })
+	switch {
+	case end < 0, string(rest[end:]) == "\x1b":
+		return 0, true
+	case rest[end] == bell:
+		return size + end + 1, false
+	case rest[end] == Escape && rest[end+1] == '\\':
+		return size + end + 2, false
+	}
+	return 0, false
 }
 
 // FixedAnswer returns the response of a VT100, which claims no feature that the user's terminal might not have. It returns ""

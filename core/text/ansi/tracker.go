@@ -51,9 +51,10 @@ type Tracker struct {
 	// OnQuery, if set, is called by Scan with each query, and the length of the output up to its end.
 	OnQuery func(query Query, end int)
 
-	state    parserState
-	sequence []byte // without its introducer
-	unsent   string // the text of a kitty notification whose last part is still to come
+	state      parserState
+	introducer byte   // the byte after ESC
+	sequence   []byte // without its introducer
+	unsent     string // the text of a kitty notification whose last part is still to come
 }
 
 // InSequence reports whether the output so far ends inside an escape sequence.
@@ -79,12 +80,24 @@ func (t *Tracker) Scan(output []byte) {
 		if t.state == inText && b >= ' ' {
 			continue
 		}
-		mayEndQuery := t.state == inControl && (b == 'n' || b == 'c' || b == 'h')
+		if t.OnQuery != nil && (b >= '@' || b < ' ') {
+			t.reportQueries(b, i+1)
+		}
 		t.scanByte(b)
-		if mayEndQuery && t.OnQuery != nil {
-			if query := queryOf(string(t.sequence), b); query != noQuery {
-				t.OnQuery(query, i+1)
-			}
+	}
+}
+
+// reportQueries calls OnQuery if the next byte completes a query.
+func (t *Tracker) reportQueries(next byte, end int) {
+	isString := t.state == inCommand || t.state == inString
+	switch {
+	case t.state == inControl && next >= '@':
+		if query := queryOf(t.sequence, next); query != noQuery {
+			t.OnQuery(query, end)
+		}
+	case isString && (next == bell || next == Escape):
+		for _, query := range queriesOfString(t.introducer, string(t.sequence)) {
+			t.OnQuery(query, end)
 		}
 	}
 }
@@ -120,6 +133,7 @@ func (t *Tracker) endEscape(final byte) {
 	if len(t.sequence) > 0 { // such as the choice of a character set
 		return
 	}
+	t.introducer = final
 	switch final {
 	case '[':
 		t.state = inControl
