@@ -223,12 +223,13 @@ func isMissing(err error) bool {
 // lost. It writes the output from the given offset on, or only new output if the offset is -1. It
 // returns the offset up to which it has written.
 func (c *Client) Attach(ctx context.Context, id string, from int64, a Attachment) (*frame.ExitStatus, int64, error) {
-	s, err := c.Open(ctx, id)
+	f := newFollower(a, from)
+	f.joins = true
+	s, err := c.Open(withFirstFrames(withSpare(ctx), f.attach()), id)
 	if err != nil {
 		return nil, from, err
 	}
-	f := newFollower(a, from)
-	f.joins = true
+	s.begun = true
 	if a.Terminal || a.StderrTerminal {
 		f.replay = &replay{}
 	}

@@ -52,8 +52,13 @@ func (a *agent) Dial(context.Context) (net.Conn, error) {
 	a.wg.Go(func() {
 		defer far.Close()
 		far.SetDeadline(time.Now().Add(time.Minute))
-		r, err := http.ReadRequest(bufio.NewReader(far))
+		sent := bufio.NewReader(far)
+		r, err := http.ReadRequest(sent)
 		if err == nil {
+			if r.ContentLength == 0 {
+				early, _ := sent.Peek(sent.Buffered())
+				far = &buffered{far, early}
+			}
 			a.serve(n, far, r)
 		}
 	})
@@ -361,5 +366,18 @@ func TestFailedWriteIsReportedWithoutPath(t *testing.T) {
 	err := unwritten(&fs.PathError{Op: "write", Path: "/dev/stdout", Err: syscall.ENOSPC})
 	if !errors.Is(err, ErrOutput) || !errors.Is(err, syscall.ENOSPC) || err.Error() != "cannot write output: no space left on device" {
 		t.Errorf(`unwritten: got %v, want ErrOutput, syscall.ENOSPC and error "cannot write output: no space left on device"`, err)
+	}
+}
+
+func TestAttachFrameDoesNotWaitForUpgrade(t *testing.T) {
+	_, c := newAgent(t, func(_ int, nc net.Conn, _ *http.Request) {
+		if kind, _, err := frame.NewReader(nc).Next(); kind != frame.Attach {
+			t.Errorf("got frame %q and error %v, want Attach", kind, err)
+		}
+		answer := frame.AppendJSON([]byte(upgraded+"\r\n"), frame.Attached, frame.AttachedAnswer{})
+		nc.Write(frame.AppendJSON(answer, frame.Exit, frame.ExitStatus{}))
+	})
+	if _, _, err := c.Attach(t.Context(), "s_1", 0, Attachment{Patience: -1}); err != nil {
+		t.Fatal(err)
 	}
 }

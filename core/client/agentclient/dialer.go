@@ -3,6 +3,7 @@ package agentclient
 import (
 	"context"
 	"net"
+	"sync/atomic"
 
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
@@ -29,4 +30,18 @@ func StateOf(ctx context.Context, d Dialer) wire.ConnState {
 		return sharing.ConnState(ctx)
 	}
 	return wire.ConnState{}
+}
+
+type spareKey struct{}
+
+// withSpare returns the context for a request that is safe to repeat. See AcceptsSpare.
+func withSpare(ctx context.Context) context.Context {
+	return context.WithValue(ctx, spareKey{}, new(atomic.Bool))
+}
+
+// AcceptsSpare tells a Dialer whether it may return a connection that it has opened in advance, which saves a round trip. That
+// is so for the first attempt of Forward and Attach. If the connection turns out to be dead, the second attempt needs a new one.
+func AcceptsSpare(ctx context.Context) bool {
+	tried, isAllowed := ctx.Value(spareKey{}).(*atomic.Bool)
+	return isAllowed && !tried.Swap(true)
 }

@@ -9,6 +9,7 @@ import (
 	"net"
 	"net/http"
 	"net/http/httptrace"
+	"slices"
 	"time"
 
 	"fleet.example/fleet/core/secret"
@@ -17,6 +18,14 @@ import (
 // maxHead is the maximum size in bytes of a response header. If the agent refuses the request, the limit
 // applies to the whole response.
 const maxHead = 128 << 10
+
+type firstFramesKey struct{}
+
+// withFirstFrames returns a context in which an upgrade sends the start of its stream right behind the request. That saves a
+// round trip. An agent that refuses the request never acts on those bytes, because they are not valid HTTP.
+func withFirstFrames(ctx context.Context, frames []byte) context.Context {
+	return context.WithValue(ctx, firstFramesKey{}, frames)
+}
 
 // ask sends a request on its own connection. It is for streams, and for requests whose response may be
 // slow. If protocol is not empty, the request is an HTTP Upgrade.
@@ -45,8 +54,9 @@ func (c *Client) ask(ctx context.Context, method, path string, token secret.Text
 	prepare := prepareFollowerOf(ctx, path)
 	head := fmt.Sprintf("%s %s HTTP/1.1\r\nHost: agent\r\nAuthorization: Bearer %s\r\n%sContent-Length: %d\r\n\r\n",
 		method, path, token.Reveal(), connection(protocol)+prepare.header(), len(body))
+	first, _ := ctx.Value(firstFramesKey{}).([]byte)
 	asked := time.Now()
-	if _, err := nc.Write(append([]byte(head), body...)); err != nil {
+	if _, err := nc.Write(slices.Concat([]byte(head), body, first)); err != nil {
 		return nil, err
 	}
 	limit := &io.LimitedReader{R: nc, N: maxHead}
