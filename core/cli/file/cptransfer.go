@@ -206,47 +206,56 @@ func (t *transfer) relay(ctx context.Context, again bool) (agentclient.CopyOutco
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	defer cancel()
-	from, to, codec, err := t.connectBoth(ctx, again)
+	ends := []agentclient.CopyPlace{{Client: t.src.agent.Client, ID: t.src.id}, {Client: t.dst.agent.Client, ID: t.dst.id}}
+	from, to, options, err := t.connectBoth(ctx, again, agentclient.SharesConnection(ctx, ends))
 	if err != nil {
 		return agentclient.CopyOutcome{}, err
 	}
-	ends := []agentclient.CopyPlace{{Client: t.src.agent.Client, ID: t.src.id}, {Client: t.dst.agent.Client, ID: t.dst.id}}
+	if options.Pacing != nil {
+		wg.Go(func() { agentclient.YieldWhileShared(ctx, ends, options.Pacing) })
+	}
 	joinLane := func(streams []net.Conn) error {
 		wg.Go(func() { splice(ctx, streams[0], streams[1]) })
 		return nil
 	}
 	var meter agentclient.CopyMeter
-	addLanes := func() {
+	options.Trouble = t.addProblem
+	options.Progress = meter.Before(t.setProgress)
+	options.WantsLanes = func() {
 		wg.Go(func() { agentclient.WidenCopy(ctx, ends, &meter, joinLane) })
 	}
-	result, err := filecopy.Relay(ctx, from, to, filecopy.RelayOptions{Trouble: t.addProblem, Progress: meter.Before(t.setProgress), WantsLanes: addLanes, Codec: codec})
+	result, err := filecopy.Relay(ctx, from, to, options)
 	return agentclient.CopyOutcome{Result: result, Begun: true}, err
 }
 
-// connectBoth opens a stream to the sending and to the receiving agent, with the options that both support. The codec is nil
-// unless both compress.
-func (t *transfer) connectBoth(ctx context.Context, again bool) (from, to net.Conn, codec filecopy.NewCodec, err error) {
-	wanted := agentclient.TreeAnswer{Sum: wire.TreeSumXXH64, Resumes: t.resumes || again, Skips: true, Compresses: true}
+// connectBoth opens a stream to the sending and to the receiving agent, with the options that both support.
+func (t *transfer) connectBoth(ctx context.Context, again, yields bool) (from, to net.Conn, options filecopy.RelayOptions, err error) {
+	wanted := agentclient.TreeAnswer{Sum: wire.TreeSumXXH64, Resumes: t.resumes || again, Skips: true, Compresses: true, Paces: true}
 	for {
-		from, sender, err := t.src.agent.Tree(ctx, withOptions(t.sendRequest(again), wanted))
+		request := withOptions(t.sendRequest(again), wanted)
+		request.Yield = yields
+		from, sender, err := t.src.agent.Tree(ctx, request)
 		if err != nil {
-			return nil, nil, nil, err
+			return nil, nil, options, err
 		}
-		request := withOptions(t.receiveRequest(again), sender)
+		request = withOptions(t.receiveRequest(again), sender)
 		request.Resume = t.resumes || again // even with an older sender, the receiver must finish the directories that it created
 		to, receiver, err := t.dst.agent.Tree(ctx, request)
 		if err != nil {
 			from.Close()
-			return nil, nil, nil, err
+			return nil, nil, options, err
 		}
 		t.begin(receiver.As)
 		t.noteNewTree(ctx, receiver, again)
 		receiver.Resumes = receiver.Resumes && sender.Resumes
 		if withOptions(wire.TreeRequest{}, receiver) == withOptions(wire.TreeRequest{}, sender) {
 			if sender.Compresses {
-				codec = zstdcodec.New
+				options.Codec = zstdcodec.New
 			}
-			return from, to, codec, nil
+			if sender.Paces {
+				options.Pacing = filecopy.NewPacing(yields)
+			}
+			return from, to, options, nil
 		}
 		from.Close()
 		to.Close()
@@ -260,6 +269,7 @@ func withOptions(request wire.TreeRequest, accepted agentclient.TreeAnswer) wire
 	request.Resume = accepted.Resumes
 	request.Skip = accepted.Skips
 	request.Compress = accepted.Compresses
+	request.Pace = accepted.Paces
 	return request
 }
 

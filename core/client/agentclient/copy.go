@@ -3,6 +3,7 @@ package agentclient
 import (
 	"context"
 	"net"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -15,7 +16,7 @@ import (
 // Copy is one attempt to copy between this computer and a machine. Source is set if this
 // computer sends, and Destination if it receives. Run does not close them.
 type Copy struct {
-	// Request is the request to the agent. Run sets its Sum, Skip and Compress.
+	// Request is the request to the agent. Run sets its Sum, Skip, Compress, Pace and Yield.
 	Request     wire.TreeRequest
 	Source      *filecopy.Source
 	Destination *filecopy.Destination
@@ -48,6 +49,9 @@ func (c Copy) Run(ctx context.Context, client *Client) (o CopyOutcome, err error
 	req.Sum = wire.TreeSumXXH64
 	req.Skip = c.Source != nil || c.Destination.Exists() // for a new destination, hashes would only cost round trips
 	req.Compress = c.Codec != nil
+	places := []CopyPlace{{client, req.ID}}
+	req.Pace = true
+	req.Yield = SharesConnection(ctx, places)
 	conn, a, err := client.Tree(ctx, req)
 	if err != nil {
 		return o, err
@@ -60,26 +64,31 @@ func (c Copy) Run(ctx context.Context, client *Client) (o CopyOutcome, err error
 	if !a.Compresses {
 		c.Codec = nil
 	}
+	var pacing *filecopy.Pacing
+	if a.Paces {
+		pacing = filecopy.NewPacing(req.Yield)
+		wg.Go(func() { YieldWhileShared(ctx, places, pacing) })
+	}
 	var meter CopyMeter
 	c.Progress = meter.Before(c.Progress)
 	addLanes := func(add func(net.Conn) error) func() {
 		return func() {
 			wg.Go(func() {
-				WidenCopy(ctx, []CopyPlace{{client, req.ID}}, &meter, func(lanes []net.Conn) error { return add(lanes[0]) })
+				WidenCopy(ctx, places, &meter, func(lanes []net.Conn) error { return add(lanes[0]) })
 			})
 		}
 	}
 	if c.Source != nil {
 		var s *filecopy.Sender
 		s = filecopy.NewSender(ctx, conn, c.Source, filecopy.SendOptions{Sum: sum, Trouble: c.Trouble, Progress: c.Progress,
-			Skip: a.Resumes || (a.Skips && a.Exists), Codec: c.Codec,
+			Skip: a.Resumes || (a.Skips && a.Exists), Codec: c.Codec, Pacing: pacing,
 			WantsLanes: addLanes(func(lane net.Conn) error { return s.AddLane(lane) })})
 		o.Result, err = s.Run()
 		return o, err
 	}
 	var r *filecopy.Receiver
 	r = filecopy.NewReceiver(ctx, conn, c.Destination, filecopy.ReceiveOptions{Sum: sum, Recursive: req.Recursive, Resume: req.Resume,
-		Skip: a.Skips, Codec: c.Codec, AwaitsSender: true, InPlace: c.InPlace, Trouble: c.Trouble, Progress: c.Progress,
+		Skip: a.Skips, Codec: c.Codec, Pacing: pacing, AwaitsSender: true, InPlace: c.InPlace, Trouble: c.Trouble, Progress: c.Progress,
 		WantsLanes: addLanes(func(lane net.Conn) error { return r.AddLane(lane) })})
 	o.Result, err = r.Run()
 	return o, err
@@ -89,6 +98,21 @@ func (c Copy) Run(ctx context.Context, client *Client) (o CopyOutcome, err error
 type CopyPlace struct {
 	Client *Client
 	ID     string // the ID of the copy, as in wire.TreeRequest
+}
+
+// sharingCheck is how often a copy asks the mux about other commands.
+const sharingCheck = 500 * time.Millisecond
+
+// SharesConnection reports whether another command uses the connection to either end of a copy.
+func SharesConnection(ctx context.Context, places []CopyPlace) bool {
+	return slices.ContainsFunc(places, func(p CopyPlace) bool { return StateOf(ctx, p.Client.dialer).Shared })
+}
+
+// YieldWhileShared keeps pacing.Yields up to date until the context ends.
+func YieldWhileShared(ctx context.Context, places []CopyPlace, pacing *filecopy.Pacing) {
+	for backoff.Sleep(ctx, sharingCheck) {
+		pacing.Yields.Store(SharesConnection(ctx, places))
+	}
 }
 
 // CopyMeter measures the speed of a copy for WidenCopy.

@@ -16,9 +16,9 @@ type TreeAnswer struct {
 	As      string // where a receiving agent puts the copy: wire.TreeInside or wire.TreeNamed; empty if the agent sends
 	Sum     string // the agent's checksum algorithm, as in wire.TreeRequest
 	Resumes bool   // the request has asked to resume, and the agent supports that
-	// Skips and Compresses mean that the agent accepted the request's Skip and Compress.
-	Skips, Compresses bool
-	Exists            bool // a receiving agent's destination exists
+	// Skips, Compresses and Paces mean that the agent accepted the request's Skip, Compress and Pace.
+	Skips, Compresses, Paces bool
+	Exists                   bool // a receiving agent's destination exists
 }
 
 // Tree opens a connection for a copy. ctx limits only the time to connect. Canceling it later does not
@@ -41,6 +41,7 @@ func (c *Client) Tree(ctx context.Context, req wire.TreeRequest) (net.Conn, Tree
 	a.Resumes = req.Resume && resp.Header.Get(wire.HeaderTreeResume) == "1"
 	a.Skips = req.Skip && resp.Header.Get(wire.HeaderTreeSkip) == "1"
 	a.Compresses = req.Compress && resp.Header.Get(wire.HeaderTreeCompress) == "1"
+	a.Paces = req.Pace && resp.Header.Get(wire.HeaderTreePace) == "1"
 	a.Exists = resp.Header.Get(wire.HeaderTreeExists) == "1"
 	return conn, a, nil
 }

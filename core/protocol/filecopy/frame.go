@@ -42,11 +42,13 @@ const (
 
 // The receiver sends these frames.
 const (
-	Go   Type = 'g' // u32 file, u8 verdict, u64 number of blocks that an earlier attempt wrote; answers Large
-	Have Type = 'h' // u32 file, u64 block, the SHA-256 of each block from this one on; answers Ask
-	Hash Type = 'w' // the SHA-256 of a file, or nothing; answers Query
-	Ack  Type = 'k' // u64 files, u64 bytes: how many the receiver has written so far
-	Done Type = 'd' // JSON Result; the last frame
+	Go    Type = 'g' // u32 file, u8 verdict, u64 number of blocks that an earlier attempt wrote; answers Large
+	Have  Type = 'h' // u32 file, u64 block, the SHA-256 of each block from this one on; answers Ask
+	Hash  Type = 'w' // the SHA-256 of a file, or nothing; answers Query
+	Ack   Type = 'k' // u64 files, u64 bytes: how many the receiver has written so far
+	Got   Type = 'r' // u64 bytes: how many the receiver has read from this connection (see pace.go)
+	Yield Type = 'y' // u64 1 or 0: the new value of Pacing.Yields
+	Done  Type = 'd' // JSON Result; the last frame
 )
 
 // Both sides send these frames.
@@ -249,6 +251,18 @@ func appendHave(b []byte, id uint32, first int64, sums []byte) []byte {
 func appendAck(b []byte, files, bytes int64) []byte {
 	at := len(b)
 	return finish(u64(u64(begin(b, Ack), uint64(files)), uint64(bytes)), at)
+}
+
+func appendCount(b []byte, t Type, n int64) []byte {
+	at := len(b)
+	return finish(u64(begin(b, t), uint64(n)), at)
+}
+
+func appendYield(b []byte, yields bool) []byte {
+	if yields {
+		return appendCount(b, Yield, 1)
+	}
+	return appendCount(b, Yield, 0)
 }
 
 func appendJSON(b []byte, t Type, v any) []byte {

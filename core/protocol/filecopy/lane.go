@@ -29,8 +29,9 @@ type lane struct {
 	conn net.Conn
 	*Reader
 	in     *bufio.Reader // buffers the data that Reader reads
-	out    io.Writer     // conn, or a segmentWriter
+	out    io.Writer     // conn, a pacedWriter or a segmentWriter
 	codecs []*lazyCodec
+	pacing *Pacing
 
 	mu     sync.Mutex
 	moved  *sync.Cond // broadcast when any field below changes
@@ -39,20 +40,39 @@ type lane struct {
 	spare  []byte     // the buffer that was sent last, for reuse
 	ended  bool       // close was called
 	err    error
-	wrote  bool // something was sent since the last check by pulse()
+	window *window // nil unless this is the sending end of a paced copy
+	wrote  bool    // something was sent since the last check by pulse()
 
 	wg   sync.WaitGroup
 	stop func() bool
 	quit chan struct{}
 }
 
+// role says which end of a lane this is.
+type role int
+
+const (
+	sending role = iota
+	receiving
+)
+
 // newLane starts the goroutines of a lane. The connection is closed when the context ends.
-func newLane(ctx context.Context, conn net.Conn, c *compression) *lane {
-	l := &lane{conn: conn, out: conn, quit: make(chan struct{})}
+func newLane(ctx context.Context, conn net.Conn, end role, c *compression, pacing *Pacing) *lane {
+	l := &lane{conn: conn, out: conn, pacing: pacing, quit: make(chan struct{})}
 	var source io.Reader = patient{conn}
+	switch {
+	case pacing == nil:
+	case end == sending:
+		l.window = &window{size: firstWindow}
+		l.out = pacedWriter{l}
+	default:
+		counted := &countingReader{conn: source, grown: make(chan struct{}, 1)}
+		source = counted
+		l.wg.Go(func() { l.confirmReads(counted) })
+	}
 	if c != nil {
 		reader := &segmentReader{conn: bufio.NewReader(source), codec: lazyCodec{start: c.newCodec}}
-		writer := &segmentWriter{conn: conn, gauge: &c.gauge, codec: lazyCodec{start: c.newCodec}}
+		writer := &segmentWriter{conn: l.out, gauge: &c.gauge, codec: lazyCodec{start: c.newCodec}}
 		source, l.out = reader, writer
 		l.codecs = []*lazyCodec{&reader.codec, &writer.codec}
 	}

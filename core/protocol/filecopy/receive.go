@@ -34,6 +34,8 @@ type ReceiveOptions struct {
 	Skip bool
 	// Codec enables compression. It must be set on both sides or on neither.
 	Codec NewCodec
+	// Pacing lets the copy yield to other commands. It must be set on both sides or on neither.
+	Pacing *Pacing
 	// InPlace writes into existing files instead of replacing them.
 	InPlace bool
 	// AwaitsSender makes Run wait until the sender has the result, which is otherwise lost if this process ends at once.
@@ -94,7 +96,7 @@ func NewReceiver(ctx context.Context, conn net.Conn, dst *Destination, o Receive
 	o.Skip = o.Skip || o.Resume
 	r := &Receiver{o: o, dst: dst, ctx: ctx, end: end, dirs: map[uint32]*inDir{}, files: map[uint32]*inFile{}}
 	r.compression = newCompression(o.Codec)
-	r.main = newLane(ctx, conn, r.compression)
+	r.main = newLane(ctx, conn, receiving, r.compression, r.o.Pacing)
 	r.settled = sync.NewCond(&r.mu)
 	r.written = fileSystems{}
 	r.names = newCaseGuard()
@@ -109,7 +111,7 @@ func (r *Receiver) AddLane(conn net.Conn) error {
 	if r.over || r.fatal != nil || r.ctx.Err() != nil || len(r.lanes) >= MaxLanes {
 		return errors.New("the copy accepts no further connections")
 	}
-	l := newLane(r.ctx, conn, r.compression)
+	l := newLane(r.ctx, conn, receiving, r.compression, r.o.Pacing)
 	r.lanes = append(r.lanes, l)
 	r.wg.Go(func() {
 		for {

@@ -18,6 +18,8 @@ type RelayOptions struct {
 	WantsLanes func()
 	// Codec must be set if both machines have agreed on compression.
 	Codec NewCodec
+	// Pacing must be set if both machines have agreed on pacing.
+	Pacing *Pacing
 }
 
 // Relay forwards a copy between a sender and a receiver on two machines, until the receiver
@@ -27,7 +29,8 @@ func Relay(ctx context.Context, from, to net.Conn, o RelayOptions) (Result, erro
 	ctx, end := context.WithCancelCause(ctx)
 	defer end(nil)
 	y := &relaying{o: o}
-	down, up := newLane(ctx, from, newCompression(o.Codec)), newLane(ctx, to, newCompression(o.Codec))
+	down := newLane(ctx, from, receiving, newCompression(o.Codec), o.Pacing)
+	up := newLane(ctx, to, sending, newCompression(o.Codec), o.Pacing)
 	var wg sync.WaitGroup
 	wg.Go(func() { end(pass(down, up, y.fromSender)) })
 	err := pass(up, down, y.fromReceiver)

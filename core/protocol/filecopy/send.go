@@ -43,6 +43,8 @@ type SendOptions struct {
 	Skip bool
 	// Codec enables compression. It must be set on both sides or on neither.
 	Codec NewCodec
+	// Pacing lets the copy yield to other commands. It must be set on both sides or on neither.
+	Pacing *Pacing
 	// Trouble is called for each file or directory that is not copied. Progress is called with the
 	// numbers of files and bytes that the receiver has written so far. Several goroutines call
 	// these functions.
@@ -84,7 +86,7 @@ func NewSender(ctx context.Context, conn net.Conn, src *Source, o SendOptions) *
 	s := &Sender{o: o, src: src, ctx: ctx, end: end, queue: make(chan item, aheadMost),
 		large: make(chan struct{}, aheadLarge), open: map[uint32]*outFile{}}
 	s.compression = newCompression(o.Codec)
-	s.main = newLane(ctx, conn, s.compression)
+	s.main = newLane(ctx, conn, sending, s.compression, s.o.Pacing)
 	s.lanes = []*lane{s.main}
 	if s.o.Skip {
 		s.queries = make(chan *outQuery, maxQueries)
@@ -99,7 +101,7 @@ func (s *Sender) AddLane(conn net.Conn) error {
 	if s.ctx.Err() != nil || s.result != nil || len(s.lanes) > MaxLanes {
 		return errors.New("the copy accepts no further connections")
 	}
-	l := newLane(s.ctx, conn, s.compression)
+	l := newLane(s.ctx, conn, sending, s.compression, s.o.Pacing)
 	s.lanes = append(s.lanes, l)
 	s.wg.Go(func() {
 		for {

@@ -39,6 +39,7 @@ const HeaderTreeResume = "Fleet-Tree-Resume"
 const (
 	HeaderTreeSkip     = "Fleet-Tree-Skip"     // it accepts TreeRequest.Skip
 	HeaderTreeCompress = "Fleet-Tree-Compress" // it accepts TreeRequest.Compress
+	HeaderTreePace     = "Fleet-Tree-Pace"     // it accepts TreeRequest.Pace
 	HeaderTreeExists   = "Fleet-Tree-Exists"   // the destination exists, so there may be files to skip
 )
 
@@ -67,6 +68,10 @@ type TreeRequest struct {
 	// effect only if the agent confirms it: see HeaderTreeSkip and HeaderTreeCompress.
 	Skip     bool `json:"skip,omitempty"`
 	Compress bool `json:"compress,omitempty"`
+	// Pace lets the copy yield to other commands on its connection, if the agent confirms it with HeaderTreePace. Yield says that
+	// it does so from the start.
+	Pace  bool `json:"pace,omitempty"`
+	Yield bool `json:"yield,omitempty"`
 	// Sum selects the checksum algorithm: TreeSumXXH64, or empty for SHA-256.
 	Sum string `json:"sum,omitempty"`
 }

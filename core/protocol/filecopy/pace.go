@@ -1,0 +1,140 @@
+package filecopy
+
+import (
+	"io"
+	"os"
+	"sync/atomic"
+	"time"
+)
+
+// A copy shares one TCP connection with the user's other commands, so their keystrokes wait behind its bytes in flight. If both
+// sides agree on pacing, the receiver confirms what it reads on each lane. While the copy yields, the sender keeps each lane
+// within a window (see window.go). Otherwise it never waits for a confirmation.
+
+// confirmEvery is the shortest time between a lane's Got frames.
+const confirmEvery = 10 * time.Millisecond
+
+// Pacing is shared by the lanes of one side of a copy.
+type Pacing struct {
+	// Yields says that other commands use the connection. It may change during the copy, and a receiver tells its sender.
+	Yields    atomic.Bool
+	initially bool
+}
+
+// NewPacing returns a Pacing with the value of Yields that both sides start with.
+func NewPacing(yields bool) *Pacing {
+	p := &Pacing{initially: yields}
+	p.Yields.Store(yields)
+	return p
+}
+
+// pacedWriter is a sender's connection.
+type pacedWriter struct{ *lane }
+
+func (w pacedWriter) Write(p []byte) (written int, err error) {
+	for written < len(p) && err == nil {
+		var n int
+		if n, err = w.awaitRoom(len(p) - written); err == nil {
+			w.conn.SetWriteDeadline(time.Now().Add(2 * stallTimeout))
+			n, err = w.conn.Write(p[written : written+n])
+			written += n
+		}
+	}
+	return written, err
+}
+
+// awaitRoom returns how many of `want` bytes to write.
+func (l *lane) awaitRoom(want int) (int, error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	deadline := time.Now().Add(2 * stallTimeout)
+	for l.err == nil && !l.ended && l.pacing.Yields.Load() {
+		if n := l.window.reserve(want, time.Now()); n > 0 {
+			return n, nil
+		}
+		if time.Now().After(deadline) {
+			return 0, os.ErrDeadlineExceeded
+		}
+		recheck := time.AfterFunc(confirmEvery, l.wake) // time alone can make room
+		l.moved.Wait()
+		recheck.Stop()
+	}
+	l.window.sent += int64(want)
+	return want, l.err
+}
+
+func (l *lane) wake() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.moved.Broadcast()
+}
+
+// Next returns the next frame that is not about pacing.
+func (l *lane) Next() (Type, []byte, error) {
+	for {
+		t, p, err := l.Reader.Next()
+		if err != nil || l.window == nil || (t != Got && t != Yield) {
+			return t, p, err
+		}
+		if err := l.applyPacing(t, p); err != nil {
+			return 0, nil, err
+		}
+	}
+}
+
+func (l *lane) applyPacing(t Type, p []byte) error {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	f := fields{p: p}
+	n := f.count()
+	switch err := f.end(); {
+	case err != nil:
+		return err
+	case t == Yield:
+		l.pacing.Yields.Store(n != 0)
+	case n < l.window.confirmed || n > l.window.sent:
+		return malformed("the receiver confirmed %d of %d bytes", n, l.window.sent)
+	default:
+		l.window.confirm(n, time.Now())
+	}
+	l.moved.Broadcast()
+	return nil
+}
+
+// countingReader is a receiver's connection.
+type countingReader struct {
+	conn  io.Reader
+	total atomic.Int64
+	grown chan struct{}
+}
+
+func (r *countingReader) Read(p []byte) (int, error) {
+	n, err := r.conn.Read(p)
+	r.total.Add(int64(n))
+	select {
+	case r.grown <- struct{}{}:
+	default:
+	}
+	return n, err
+}
+
+// confirmReads sends Got and Yield frames until the lane is closed.
+func (l *lane) confirmReads(r *countingReader) {
+	for yields := l.pacing.initially; ; {
+		select {
+		case <-l.quit:
+			return
+		case <-r.grown:
+		}
+		if l.pacing.Yields.Load() != yields {
+			yields = !yields
+			l.put(func(b []byte) []byte { return appendYield(b, yields) })
+		}
+		l.put(func(b []byte) []byte { return appendCount(b, Got, r.total.Load()) }) // the lane's other users report an error
+		select {
+		case <-l.quit:
+			return
+		case <-time.After(confirmEvery):
+		}
+	}
+}

@@ -1,0 +1,143 @@
+package filecopy
+
+import (
+	"context"
+	"errors"
+	"net"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+// bottleneck is one direction of a simulated link, which all lanes share.
+type bottleneck struct {
+	mu        sync.Mutex
+	perSecond float64
+	oneWay    time.Duration
+	free      time.Time // when the queue is empty
+	longest   time.Duration
+	delivered int
+}
+
+func (b *bottleneck) locked(change func()) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	change()
+}
+
+// carry holds up to 128 reads, as the window of an SSH channel would.
+func (b *bottleneck) carry(wg *sync.WaitGroup, from, to net.Conn) {
+	type packet struct {
+		due  time.Time
+		data []byte
+	}
+	packets := make(chan packet, 128)
+	defer close(packets)
+	wg.Go(func() {
+		for p := range packets {
+			time.Sleep(time.Until(p.due))
+			to.Write(p.data)
+			b.locked(func() { b.delivered += len(p.data) })
+		}
+	})
+	for buf := make([]byte, 32<<10); ; {
+		n, err := from.Read(buf)
+		if err != nil {
+			return
+		}
+		p := packet{data: append([]byte(nil), buf[:n]...)}
+		b.locked(func() {
+			queued := max(time.Until(b.free), 0) + time.Duration(float64(n)/b.perSecond*float64(time.Second))
+			b.longest = max(b.longest, queued)
+			b.free = time.Now().Add(queued)
+			p.due = b.free.Add(b.oneWay)
+		})
+		packets <- p
+	}
+}
+
+// flood sends frames over the link until the context ends.
+func (b *bottleneck) flood(ctx context.Context, wg *sync.WaitGroup, atReceiver *Pacing) {
+	near, entry := net.Pipe()
+	exit, far := net.Pipe()
+	back := &bottleneck{perSecond: b.perSecond, oneWay: b.oneWay}
+	wg.Go(func() { b.carry(wg, entry, exit) })
+	wg.Go(func() { back.carry(wg, exit, entry) })
+	sender := newLane(ctx, near, sending, nil, NewPacing(atReceiver.initially))
+	for _, l := range []*lane{sender, newLane(ctx, far, receiving, nil, atReceiver)} {
+		wg.Go(func() {
+			defer l.close()
+			for err := error(nil); err == nil; {
+				_, _, err = l.Next()
+			}
+		})
+	}
+	block := make([]byte, BlockSize)
+	wg.Go(func() {
+		for sender.put(func(b []byte) []byte { return appendRaw(b, Block, block) }) == nil {
+		}
+	})
+}
+
+func TestYieldingCopyFillsLinkButNotItsQueue(t *testing.T) { // R32
+	const ms = time.Millisecond
+	for name, c := range map[string]struct {
+		mbits        float64
+		oneWay       time.Duration
+		copies       int
+		first, later bool          // whether the copy yields
+		otherTraffic time.Duration // the delay that it adds later
+	}{
+		"very slow":         {0.25, 25 * ms, 1, true, true, 0},
+		"slow and near":     {2, ms / 10, 1, true, true, 0},
+		"slow and far":      {2, 150 * ms, 1, true, true, 0},
+		"fast and far":      {30, 100 * ms, 1, true, true, 0},
+		"three copies":      {2, 25 * ms, 3, true, true, 0},
+		"other traffic":     {2, 25 * ms, 1, true, true, 300 * ms},
+		"shell opens later": {2, 25 * ms, 1, false, true, 0},
+		"shell closes":      {2, 25 * ms, 1, true, false, 0},
+		"lone copy":         {2, 25 * ms, 1, false, false, 0},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			var wg sync.WaitGroup
+			defer wg.Wait()
+			ctx, cancel := context.WithCancel(t.Context())
+			defer cancel()
+			link := &bottleneck{perSecond: c.mbits * 1e6 / 8, oneWay: c.oneWay}
+			pacing := NewPacing(c.first)
+			for range c.copies {
+				link.flood(ctx, &wg, pacing)
+				time.Sleep(3 * time.Second)
+			}
+			pacing.Yields.Store(c.later)
+			link.locked(func() { link.oneWay += c.otherTraffic })
+			const phase = 3 * drainEvery
+			time.Sleep(phase)
+			link.locked(func() { link.longest, link.delivered = 0, 0 })
+			time.Sleep(phase)
+			link.locked(func() {
+				used := float64(link.delivered) / link.perSecond / phase.Seconds()
+				t.Logf("%s: used %.0f%% of the link, and queued up to %v", name, 100*used, link.longest)
+				if isShort := link.longest < 450*ms; used < 0.9 || isShort != c.later {
+					t.Errorf("%s: want 90%% of the link, and a short queue: %t", name, c.later)
+				}
+			})
+		})
+	}
+}
+
+func FuzzConfirmation(f *testing.F) {
+	for _, seed := range [][]byte{nil, u64(nil, 50), u64(nil, 100), u64(nil, 101), u64(nil, 1<<63), make([]byte, 9)} {
+		f.Add(seed)
+	}
+	f.Fuzz(func(t *testing.T, payload []byte) {
+		l := &lane{window: &window{size: firstWindow}}
+		l.moved = sync.NewCond(&l.mu)
+		l.window.reserve(100, time.Now())
+		err := l.applyPacing(Got, payload)
+		if w := l.window; (err != nil && !errors.Is(err, ErrMalformed)) || w.confirmed < 0 || w.confirmed > w.sent {
+			t.Errorf("got %+v and error %v", w, err)
+		}
+	})
+}

@@ -1,0 +1,92 @@
+package filecopy
+
+import "time"
+
+const (
+	// queueTarget is how much delay a yielding copy may add to its connection.
+	queueTarget = 150 * time.Millisecond
+	// firstWindow and minWindow are in bytes.
+	firstWindow = 32 << 10
+	minWindow   = 4 << 10
+	// maxGrowth limits the factor by which a window grows in one round trip.
+	maxGrowth = 3
+	// drainEvery is how often a lane lets its queue run empty, to measure the round trip without it. All lanes and copies do so
+	// at the same wall-clock times, so that none takes another's queue for distance.
+	drainEvery = 10 * time.Second
+	// maxDrain limits how long a lane waits for the others.
+	maxDrain = time.Second
+	// maxUnconfirmed limits window.writes.
+	maxUnconfirmed = 4096
+)
+
+// window limits a lane's bytes in flight to what the link carries in one round trip plus queueTarget.
+type window struct {
+	size            int64
+	sent, confirmed int64
+	writes          []timedWrite  // the unconfirmed ones
+	period          time.Time     // the interval of drainEvery to which `base` belongs
+	base            time.Duration // the shortest round trip; 0 before the first
+	latest          time.Duration // the latest round trip, up to maxDrain
+	drainedAt       time.Time
+	refillTime      time.Duration // the previous base
+}
+
+type timedWrite struct {
+	at            time.Time
+	end, inFlight int64 // both include the write itself
+}
+
+// reserve returns how many of `want` bytes may be sent now, and counts them as sent.
+func (w *window) reserve(want int, now time.Time) int {
+	inFlight := w.sent - w.confirmed
+	if period := now.Truncate(drainEvery); !period.Equal(w.period) {
+		if inFlight > 0 || now.Sub(period) < w.latest { // the other lanes need as long to drain
+			return 0
+		}
+		w.period = period
+		w.drainedAt = now
+		w.refillTime = w.base
+		w.base = 0
+	}
+	if inFlight >= w.limit(now) || len(w.writes) >= maxUnconfirmed {
+		return 0
+	}
+	n := min(int64(want), max(w.size/16, minWindow/2))
+	w.sent += n
+	w.writes = append(w.writes, timedWrite{now, w.sent, inFlight + n})
+	return int(n)
+}
+
+// limit reopens the window gradually after a drain, because a burst would queue for a whole round trip.
+func (w *window) limit(now time.Time) int64 {
+	if since := now.Sub(w.drainedAt); since < w.refillTime {
+		return 1 + int64(float64(w.size)*float64(since)/float64(w.refillTime))
+	}
+	return w.size
+}
+
+// confirm records that the receiver has read `total` bytes.
+func (w *window) confirm(total int64, now time.Time) {
+	w.confirmed = total
+	for len(w.writes) > 0 && w.writes[0].end <= total {
+		w.resize(w.writes[0].inFlight, max(now.Sub(w.writes[0].at), time.Microsecond))
+		w.writes = w.writes[1:]
+	}
+}
+
+// resize learns from one round trip, which delivered `inFlight` bytes.
+func (w *window) resize(inFlight int64, took time.Duration) {
+	w.latest = min(took, maxDrain)
+	if w.base == 0 || took < w.base {
+		w.base = took
+	}
+	fitting := int64(float64(inFlight) * min(float64(w.base+queueTarget)/float64(took), maxGrowth))
+	switch queued := took - w.base; {
+	case queued < queueTarget/4: // the link has room to spare
+		w.size = max(w.size, maxGrowth*inFlight)
+	case queued < queueTarget:
+		w.size = max(w.size, fitting)
+	default:
+		w.size = max(minWindow, fitting)
+	}
+}
