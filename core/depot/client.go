@@ -162,6 +162,7 @@ type request struct {
 	body         [][]byte      // in parts, so that an object is not copied
 	limit        int64         // an answer is cut off after this many bytes
 	silence      time.Duration // replaces silentFor, unless it is 0
+	eager        bool          // send the body without waiting for the status 100
 }
 
 func (r request) size() (n int64) {
@@ -185,7 +186,7 @@ func (c *Client) prepare(ctx context.Context, r request) (*http.Request, error) 
 		}
 		prepared.Body, _ = prepared.GetBody()
 	}
-	if prepared.ContentLength > 64<<10 {
+	if prepared.ContentLength > 64<<10 && !r.eager {
 		prepared.Header.Set("Expect", "100-continue") // a refused upload then costs the machine no data
 	}
 	return prepared, nil

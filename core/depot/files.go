@@ -1,6 +1,7 @@
 package depot
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"crypto/sha256"
@@ -9,6 +10,8 @@ import (
 	"fmt"
 	"io"
 	"time"
+
+	"golang.org/x/sync/errgroup"
 
 	"fleet.example/fleet/core/protocol/wire"
 )
@@ -51,7 +54,10 @@ func SendFiles(ctx context.Context, room Reservation, route Route, archive io.Re
 	}
 	s := &fileSender{room: room, writer: NewWriter(&grant, route), readers: []string{key.Reader()}, compress: compress}
 	defer s.writer.Close()
-	defer s.await()
+	s.idle = make(chan *Writer, piecesAtOnce)
+	s.idle <- s.writer
+	s.uploads, ctx = errgroup.WithContext(ctx)
+	defer s.uploads.Wait()
 
 	var index []byte
 	err = inPieces(archive, files, func(number int, piece []byte, last bool) error {
@@ -68,7 +74,7 @@ func SendFiles(ctx context.Context, room Reservation, route Route, archive io.Re
 	}
 	files.Index = objectURL
 	files.IndexSHA256 = sha256Hex(data)
-	return files, s.await()
+	return files, s.uploads.Wait()
 }
 
 // inPieces calls use() for each body of an archive, and records its size and digest.
@@ -91,16 +97,17 @@ func inPieces(archive io.Reader, files *wire.OrderFiles, use func(number int, pi
 	return nil
 }
 
-// fileSender uploads one object while its caller reads and seals the next.
+// fileSender uploads objects while its caller reads and seals the next.
 type fileSender struct {
 	room     Reservation
 	writer   *Writer
 	readers  []string
 	compress bool
-	upload   chan error // the result of the upload that runs, or nil
+	idle     chan *Writer // each upload takes one
+	uploads  *errgroup.Group
 }
 
-// send starts the upload of an object once the previous one has succeeded. It returns the object's URL and bytes.
+// send starts the upload of an object once a writer is idle. It returns the object's URL and bytes.
 func (s *fileSender) send(ctx context.Context, o Object, body []byte, last bool) (objectURL string, data []byte, err error) {
 	readers := s.readers
 	if s.compress && o.Stream == Files { // the index has the depot's URLs
@@ -112,23 +119,23 @@ func (s *fileSender) send(ctx context.Context, o Object, body []byte, last bool)
 	if objectURL, err = s.room.ObjectURL(o); err != nil {
 		return "", nil, err
 	}
-	if err := s.await(); err != nil {
-		return "", nil, err
+	if o.Number == 0 && !last && s.writer.acceptsSideBySide(ctx, o, data) {
+		for range piecesAtOnce - 1 {
+			s.idle <- new(*s.writer) // the copies share its connections
+		}
 	}
-	upload := make(chan error, 1)
-	go func() { // await waits for this goroutine
-		upload <- persist(ctx, personPatience, func() error { return s.writer.Put(ctx, o, data) })
-	}()
-	s.upload = upload
+	var writer *Writer
+	select {
+	case writer = <-s.idle:
+	case <-ctx.Done():
+		return "", nil, cmp.Or(s.uploads.Wait(), ctx.Err())
+	}
+	s.uploads.Go(func() error {
+		err := writer.putNew(ctx, o, data)
+		if err == nil {
+			s.idle <- writer
+		}
+		return err
+	})
 	return objectURL, data, nil
-}
-
-// await returns the result of the upload that runs, if there is one.
-func (s *fileSender) await() error {
-	if s.upload == nil {
-		return nil
-	}
-	err := <-s.upload
-	s.upload = nil
-	return err
 }

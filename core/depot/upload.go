@@ -21,6 +21,8 @@ const (
 	HeaderUpload = "Fleet-Upload"
 	HeaderOffset = "Fleet-Offset"
 	TextStored   = "stored"
+	// HeaderSideBySide, in the answer to GET, says that each object of the stream Files is an upload of its own, which ends no other.
+	HeaderSideBySide = "Fleet-Side-By-Side"
 )
 
 const (
@@ -72,8 +74,37 @@ func (w *Writer) putRest(ctx context.Context, path, mac string, data []byte) (er
 // putFromStart is one attempt of putRest that assumes that the depot has nothing of the object.
 func (w *Writer) putFromStart(ctx context.Context, path, mac string, data []byte) error {
 	header := http.Header{"Authorization": {"Bearer " + w.grant.Token}, HeaderUpload: {mac}, HeaderOffset: {"0"}}
-	_, err := w.client.do(ctx, request{method: http.MethodPut, path: path, header: header, body: [][]byte{data}, limit: maxText})
+	_, err := w.client.do(ctx, request{method: http.MethodPut, path: path, header: header, body: [][]byte{data}, limit: maxText,
+		silence: uploadSilentFor, eager: true})
 	return err
+}
+
+// putNew is Put with retries, for an object of a new slot. It takes one round trip unless something fails.
+func (w *Writer) putNew(ctx context.Context, o Object, data []byte) error {
+	isResumable := w.grant.Token != "" && len(data) > SmallObject
+	if isResumable && !w.mustAsk {
+		if w.putFromStart(ctx, PathUploads+o.Name(), macHex(data), data) == nil {
+			return nil
+		}
+		w.mustAsk = true
+	}
+	return persist(ctx, personPatience, func() error { return w.Put(ctx, o, data) })
+}
+
+// acceptsSideBySide reports whether the depot can receive several objects of an archive at the same time.
+func (w *Writer) acceptsSideBySide(ctx context.Context, o Object, data []byte) (accepts bool) {
+	if w.grant.Token == "" {
+		return false
+	}
+	header := http.Header{"Authorization": {"Bearer " + w.grant.Token}, HeaderUpload: {macHex(data)}}
+	r := request{method: http.MethodGet, path: PathUploads + o.Name(), header: header}
+	err := w.client.exchange(ctx, r, func(response *http.Response) error {
+		accepts = response.Header.Get(HeaderSideBySide) != ""
+		_, err := io.Copy(io.Discard, io.LimitReader(response.Body, maxText))
+		return err
+	})
+	w.mustAsk = err != nil // Put retries, and reports the error
+	return accepts
 }
 
 // position is how much of an object the depot has.

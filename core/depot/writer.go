@@ -18,6 +18,7 @@ type Writer struct {
 
 	silence   time.Duration // see sendWhole
 	confirmed position      // the last answer of the depot
+	mustAsk   bool          // a request has failed, so putNew no longer sends objects unasked
 }
 
 // NewWriter returns the writer for a grant.

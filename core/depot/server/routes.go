@@ -185,7 +185,7 @@ func (s *Server) getObject(w http.ResponseWriter, r *http.Request) error {
 	if name == nil {
 		return errNoObject
 	}
-	arriving := s.uploads.arriving(name[1], name[2]) // asked first, because the upload can end at any time
+	arriving := s.uploads.arriving(uploadSlot(name[1], name[2]), name[2]) // asked first, because the upload can end at any time
 	file, err := s.store.open(name[1], name[2], s.now())
 	if errors.Is(err, fs.ErrNotExist) && arriving {
 		return refusal{http.StatusNotFound, depot.TextArriving}

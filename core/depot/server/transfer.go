@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"os"
 	"strconv"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -83,6 +84,14 @@ type destination struct {
 // A locator authorizes a request for an upload, and returns its destination.
 type locator func(*http.Request) (destination, error)
 
+// uploadSlot returns where an object's unfinished upload is kept. See depot.HeaderSideBySide.
+func uploadSlot(slot, object string) string {
+	if strings.HasPrefix(object, depot.Files+".") {
+		return slot + "." + object
+	}
+	return slot
+}
+
 // inSlot returns the destination of a request for depot.PathUploads.
 func (s *Server) inSlot(r *http.Request) (destination, error) {
 	name := objectName.FindStringSubmatch(r.PathValue("name"))
@@ -92,7 +101,7 @@ func (s *Server) inSlot(r *http.Request) (destination, error) {
 	slot, object := name[1], name[2]
 	terms, err := s.authorize(r, slot)
 	return destination{
-		slot:   slot,
+		slot:   uploadSlot(slot, object),
 		object: object,
 		open:   func() (io.Closer, error) { return s.store.open(slot, object, s.now()) },
 		store: func(body io.Reader, size int64) error {
@@ -139,6 +148,7 @@ func (s *Server) getUpload(w http.ResponseWriter, r *http.Request, locate locato
 		answer = depot.TextStored
 	}
 	s.uploads.release(u, answer != depot.TextStored)
+	w.Header().Set(depot.HeaderSideBySide, "1")
 	io.WriteString(w, answer)
 	return nil
 }

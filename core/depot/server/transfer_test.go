@@ -265,3 +265,16 @@ func TestArchiveCannotUnpackToMoreThanItsOrderSays(t *testing.T) {
 		t.Errorf("got %v", err)
 	}
 }
+
+func TestPiecesOfArchiveResumeIndependently(t *testing.T) {
+	f := newFixture(t)
+	link := f.behindLink(badlink.Faults{ResetAfter: 3e6})
+	archive := randomBytes(2 * depot.FilesPiece)
+	files := f.send(archive)
+	up, _ := link.Bytes()
+	wantAtMost(t, "the upload", up, len(archive))
+	link.Set(badlink.Faults{})
+	if got, _, err := f.receive(files, t.TempDir()); err != nil || !bytes.Equal(got, archive) {
+		t.Fatalf("got %d bytes and %v", len(got), err)
+	}
+}

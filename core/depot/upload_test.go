@@ -1,0 +1,67 @@
+package depot
+
+import (
+	"bytes"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"sync"
+	"testing"
+
+	"fleet.example/fleet/core/protocol/wire"
+)
+
+// openRoom grants everything at a test server.
+type openRoom struct {
+	Reservation
+	server *httptest.Server
+}
+
+func (r openRoom) Grant(Slot, ...string) (wire.DepotGrant, error) {
+	return wire.DepotGrant{URL: r.server.URL, Pin: PinOf(r.server.Certificate()), Token: "token"}, nil
+}
+
+func (r openRoom) ObjectURL(o Object) (string, error) {
+	return r.server.URL + PathObjects + o.Name(), nil
+}
+
+func TestArchiveTakesOneRoundTripPerPiece(t *testing.T) {
+	for name, atOnce := range map[string]int{"current depot": piecesAtOnce, "released depot": 1} {
+		var mu sync.Mutex
+		questions, active, most := 0, 0, 0
+		full := make(chan struct{})
+		markFull := sync.OnceFunc(func() { close(full) })
+		count := func(r *http.Request, change int) {
+			mu.Lock()
+			defer mu.Unlock()
+			active += change
+			most = max(most, active)
+			if change > 0 && (r.Method == http.MethodGet || r.Header.Get("Expect") != "") {
+				questions++
+			}
+			if active == atOnce {
+				markFull()
+			}
+		}
+		server := httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			count(r, 1)
+			defer count(r, -1)
+			io.Copy(io.Discard, r.Body)
+			if atOnce > 1 {
+				w.Header().Set(HeaderSideBySide, "1")
+			}
+			if r.Method == http.MethodPut && strings.HasPrefix(r.URL.Path, PathUploads) {
+				select {
+				case <-full:
+				case <-r.Context().Done():
+				}
+			}
+		}))
+		_, err := SendFiles(t.Context(), openRoom{server: server}, Route{}, bytes.NewReader(make([]byte, 5*FilesPiece)), false)
+		server.Close()
+		if err != nil || questions != 1 || most != atOnce {
+			t.Errorf("%s: %d extra round trips, %d uploads at once, error %v; want 1 and %d", name, questions, most, err, atOnce)
+		}
+	}
+}
