@@ -5,6 +5,7 @@ import (
 	"errors"
 	"net/http"
 	"slices"
+	"strconv"
 
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/planed/order"
@@ -43,6 +44,16 @@ func (a *API) chargeEach(c *call, n int) error {
 	return a.charge(n-1, accounts(c.with, c.who))
 }
 
+// reportPolling sets wire.HeaderPolling. The header only improves a message, so a failure omits it.
+func (a *API) reportPolling(c *call, machine string) {
+	if c.r.Header.Get(wire.HeaderInteractive) == "" {
+		return
+	}
+	if every, err := a.Store.PollsEvery(c.ctx(), machine, a.Now()); err == nil && every < order.Every {
+		c.w.Header().Set(wire.HeaderPolling, strconv.FormatFloat(every.Seconds(), 'f', 0, 64))
+	}
+}
+
 // submitBatch handles POST /v1/batches.
 func (a *API) submitBatch(c *call, s wire.BatchSubmission) error {
 	if err := checkBatch(&s); err != nil {
@@ -60,6 +71,7 @@ func (a *API) submitBatch(c *call, s wire.BatchSubmission) error {
 	if err := a.chargeEach(c, len(s.Orders)); err != nil {
 		return err
 	}
+	s.Interactive = c.r.Header.Get(wire.HeaderInteractive) != ""
 	did, err := a.Store.SubmitBatch(c.ctx(), &s, c.by(), now)
 	if errors.Is(err, order.ErrPacing) || errors.Is(err, order.ErrRound) {
 		return &refusal{http.StatusConflict, wire.ErrorDetail{Code: wire.CodeConflict, Message: err.Error(),

@@ -37,6 +37,7 @@ func (a *API) machine(c *call) error {
 	}
 	m := a.view(r)
 	m.SealedAudienceKey = r.SealedAudienceKey()
+	a.reportPolling(c, id)
 	return c.answer(m)
 }
 

@@ -27,6 +27,10 @@ const (
 	Soon = wire.MinNextS * time.Second
 	// InvitedFor is how long the plane keeps inviting a machine after it claimed or finished an order of a small batch.
 	InvitedFor = 2 * time.Minute
+	// InteractiveFor replaces InvitedFor after the order of a user at a terminal, who may read for a while before the next one.
+	// The machine's claims are then at most InteractiveGap apart.
+	InteractiveFor = 10 * time.Minute
+	InteractiveGap = 5 * time.Second
 	// QuickStep is how long a batch's waiting machines keep polling for a place after the last one was taken.
 	QuickStep = time.Minute
 )
@@ -48,7 +52,8 @@ type Batch struct {
 	Size        int         `json:"size"`     // see wire.Batch
 	Machines    int         `json:"machines"` // how many machines have an order
 	Round       int         `json:"round,omitempty"`
-	Owners      []string    `json:"owners,omitempty"` // every Order.Owner that its orders have had
+	Owners      []string    `json:"owners,omitempty"`      // every Order.Owner that its orders have had
+	Interactive bool        `json:"interactive,omitempty"` // its latest order came with wire.HeaderInteractive
 
 	// Closed is wire.BatchFailed or wire.BatchCancelled once the batch has stopped delivering orders, and otherwise "".
 	Closed   string    `json:"closed,omitempty"`
@@ -144,6 +149,7 @@ func (b *Batch) Accepts(s *wire.BatchSubmission) error {
 // Add adds a new order to the batch, as its machine's current order. "replaces" is true if the machine has an order
 // from an earlier round. The first order of a new round resets the pacing.
 func (b *Batch) Add(o *Order, s *wire.BatchSubmission, replaces bool, by machine.By) (events []audit.Event) {
+	b.Interactive = s.Interactive
 	if s.Round > b.Round {
 		b.beginRound(s.Round)
 		events = append(events, b.event(o.SubmittedAt, by.Actor, "batch.retry"))

@@ -69,6 +69,8 @@ type Options struct {
 	Token    secret.Text // the token of a login session, or an automation token; can be empty
 	// Automation means that Token comes from a token file. Logging in again does not renew such a token.
 	Automation bool
+	// Interactive means that a user at a terminal runs the command. See wire.HeaderInteractive.
+	Interactive bool
 	// TokenEnds, if set, is called for each answer which says that the automation token expires soon.
 	TokenEnds func(wire.Token)
 	// RootReplaced, if set, is called for each response which says that the automation token's job trusts a replaced root.
@@ -95,6 +97,7 @@ type Client struct {
 	http  *http.Client
 	kept  bool // the HTTP transport is shared with other clients (see Connections)
 
+	interactive  bool
 	tokenEnds    func(wire.Token) // can be nil
 	rootReplaced func()           // can be nil
 	roots        string           // the value of wire.HeaderRoots
@@ -139,7 +142,7 @@ func New(o Options) (*Client, error) {
 		}, o.RootsPEM)
 	})
 	return &Client{url: u, token: o.Token, auto: o.Automation, gate: o.Gate, kept: kept, receipts: o.Receipts,
-		tokenEnds: o.TokenEnds, rootReplaced: o.RootReplaced, roots: strings.Join(cahint.OfRoots(o.RootsPEM), " "),
+		interactive: o.Interactive, tokenEnds: o.TokenEnds, rootReplaced: o.RootReplaced, roots: strings.Join(cahint.OfRoots(o.RootsPEM), " "),
 		http: &http.Client{
 			Transport:     t,
 			CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
@@ -244,6 +247,9 @@ func (c *Client) open(ctx context.Context, method, path string, in any) (*http.R
 	}
 	if c.auto && c.roots != "" {
 		req.Header.Set(wire.HeaderRoots, c.roots)
+	}
+	if c.interactive {
+		req.Header.Set(wire.HeaderInteractive, "1")
 	}
 	if c.signed != "" {
 		req.Header.Set(wire.HeaderSignature, c.signed)

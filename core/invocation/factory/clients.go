@@ -89,6 +89,7 @@ func (f *Factory) client(at planeAt, receiptFile string) (*planeclient.Client, e
 		URL:          at.url,
 		RootsPEM:     at.trust,
 		Automation:   at.automation,
+		Interactive:  f.call.Interactive(),
 		TokenEnds:    f.noteTokenEnd,
 		RootReplaced: f.noteRootReplaced,
 		Receipts:     receipt.Open(receiptFile),

@@ -16,6 +16,15 @@ const (
 	PathOrderStops = "/v1/orders/stops"
 )
 
+const (
+	// HeaderInteractive says that a user at a terminal sent the request. The machines of such a user's small batch keep polling
+	// for longer. It is a header because released planes reject unknown fields.
+	HeaderInteractive = "Fleet-Interactive"
+	// HeaderPolling answers an interactive request for one machine. It is set while the machine polls for orders between its
+	// check-ins, and holds the seconds between two polls.
+	HeaderPolling = "Fleet-Polling"
+)
+
 // Limits of one request to PathBatches, PathOrderStops or PathOrderSupport. A client sends a larger batch in several
 // requests.
 const (
@@ -60,6 +69,8 @@ type BatchSubmission struct {
 	Orders []OrderSubmission `json:"orders"`
 	// About is sent only to a plane with FeatureReleases. The first one of a batch counts.
 	About *BatchAbout `json:"about,omitempty"`
+	// Interactive is set by the plane, from HeaderInteractive.
+	Interactive bool `json:"-"`
 }
 
 // BatchSubmitted answers a BatchSubmission.

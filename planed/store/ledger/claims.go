@@ -3,7 +3,6 @@ package ledger
 import (
 	"bytes"
 	"context"
-	"encoding/binary"
 	"errors"
 	"slices"
 	"time"
@@ -103,33 +102,11 @@ func (s *Ledger) nextClaim(t Reader, queue []order.Entry, req store.MachineReque
 	if err != nil || (polls && order.Invites(queue, c, req.At)) {
 		return order.Soon, err
 	}
-	next := min(order.RetryIn(queue, req.At), invitedIn(t.Get(Invited, []byte(req.Machine)), req.At))
+	next := min(order.RetryIn(queue, req.At), pollsEvery(t, req.Machine, req.At))
 	if polls {
 		next = min(next, s.lines.Join(queue, c, req.At))
 	}
 	return max(order.Soon, next), nil
-}
-
-// invitedIn returns when a value from the table Invited lets the machine ask again, or order.Every if it is not in effect.
-// One that is too far ahead is not, because the clock was set back.
-func invitedIn(value []byte, now time.Time) time.Duration {
-	if len(value) != 8 {
-		return order.Every
-	}
-	left := time.UnixMilli(int64(binary.BigEndian.Uint64(value))).Sub(now)
-	if left <= 0 || left > 2*order.InvitedFor {
-		return order.Every
-	}
-	return order.InvitedAgainIn(order.InvitedFor - left)
-}
-
-// invite lets the order's machine ask often for a while, if the order belongs to a small batch.
-func (s *Ledger) invite(t *tx, o *order.Order, now time.Time) error {
-	b, err := s.bookOf(t).batch(o.Terms.BatchNumber)
-	if b == nil || !b.Small() {
-		return err
-	}
-	return t.Put(Invited, []byte(o.Machine), SeqKey(uint64(now.Add(order.InvitedFor).UnixMilli())))
 }
 
 // untidy reports whether a claim may have to change the order before it chooses one.

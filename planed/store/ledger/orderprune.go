@@ -112,7 +112,7 @@ func (t *tx) dropInvitations(now time.Time) (int, error) {
 		if len(over) == perGroup {
 			return errEnough
 		}
-		if invitedIn(v, now) == order.Every {
+		if invitedIn(k, v, now) == order.Every {
 			over = append(over, bytes.Clone(k))
 		}
 		return nil

@@ -36,7 +36,7 @@ const (
 	HiddenOrders Table = "guarded_order" // number → encrypted text of an order that needs batches, in place of SealedOrders
 	OrderStops   Table = "order_stop"    // machine ID and number → encrypted stop, until the machine has it
 	Recalls      Table = "order_recall"  // machine ID and number → order ID, until the machine has said whether the order ran
-	Invited      Table = "order_soon"    // machine ID → until when it may ask for orders often, in Unix milliseconds
+	Invited      Table = "order_soon"    // machine ID, with interactiveSuffix or without → until when it may ask for orders often, in Unix milliseconds
 	Batches      Table = "batch"         // number → order.Batch
 	BatchIDs     Table = "batch_id"      // ID, "/" and submitter → number
 	BatchOrders  Table = "batch_order"   // number of the batch and machine ID → number of the current order

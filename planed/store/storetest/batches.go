@@ -50,6 +50,7 @@ func runBatches(t *testing.T, fresh func(t *testing.T) Fixture) {
 		{"OrdersRunInTurn", ordersRunInTurn},
 		{"RepairPassesHeldOrders", repairPassesHeldOrders},
 		{"StopTravelsUntilAcknowledged", stopTravelsUntilAcknowledged},
+		{"InteractiveBatchInvitesLonger", interactiveBatchInvitesLonger},
 		{"SmallBatchInvitesMachine", smallBatchInvitesMachine},
 		{"MachineThatWaitsLongOnlyChecks", machineThatWaitsLongOnlyChecks},
 		{"CancelledOrderCausesOneClaim", cancelledOrderCausesOneClaim},

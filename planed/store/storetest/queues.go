@@ -120,6 +120,36 @@ func stopTravelsUntilAcknowledged(t *testing.T, f Fixture) { // R37
 	clean(t, r.s)
 }
 
+func interactiveBatchInvitesLonger(t *testing.T, f Fixture) { // R45
+	r := newRollout(t, f, 1, wire.Pacing{})
+	b := r.boxes[0]
+	typed := &wire.BatchSubmission{ID: "typed", Size: 1, Orders: []wire.OrderSubmission{orderFor(b, "typed")}, Interactive: true}
+	if _, err := r.s.SubmitBatch(t.Context(), typed, Owner, r.now); err != nil {
+		t.Fatal(err)
+	}
+	r.gets(b, "typed")
+	r.exits(b, "typed", 0)
+	until := r.now.Add(order.InteractiveFor)
+	r.now = r.now.Add(time.Minute)
+	r.single(b, "cron", Owner, nil) // it neither shortens nor extends the polling
+	r.gets(b, "cron")
+	r.exits(b, "cron", 0)
+	req := b.request(r.now)
+	req.Gap = machine.Floor
+	for req.At.Before(until) {
+		offer, err := r.s.ClaimOrder(t.Context(), req, order.Claim{Idle: true})
+		if err != nil || offer.Next > order.InteractiveGap {
+			t.Fatalf("%s before the end: %+v, %v", until.Sub(req.At), offer, err)
+		}
+		req.At = req.At.Add(offer.Next)
+	}
+	for at, want := range map[time.Time]time.Duration{until.Add(-time.Second): order.InteractiveGap, until: order.Every} {
+		if got, err := r.s.PollsEvery(t.Context(), b.ID, at); got != want || err != nil {
+			t.Errorf("%s before the end: the machine polls every %s, want %s; error %v", until.Sub(at), got, want, err)
+		}
+	}
+}
+
 func smallBatchInvitesMachine(t *testing.T, f Fixture) {
 	r := newRollout(t, f, order.SmallBatch+1, wire.Pacing{Canary: 1})
 	b := r.boxes[0]

@@ -12,15 +12,19 @@ import (
 
 // Machines is the part of the plane's client that knows when a machine last checked in.
 type Machines interface {
-	Machine(ctx context.Context, id string) (wire.Machine, error)
+	MachineAndPolling(ctx context.Context, id string) (wire.Machine, time.Duration, error)
 }
 
 // checkInWithin limits the request for a machine's record, which delays the watch.
 const checkInWithin = 2 * time.Second
 
-// NextCheckIn says when a machine's next check-in is due. The machine must have checked in before.
-func NextCheckIn(row wire.Machine) string {
-	return fmt.Sprintf("next check-in in %.0f s", max(row.IntervalS-*row.LastCheckAgeS, 1))
+// NextCheckIn says when a machine will learn of a new order. The machine must have checked in before.
+func NextCheckIn(row wire.Machine, pollsEvery time.Duration) string {
+	seconds := max(row.IntervalS-*row.LastCheckAgeS, 1)
+	if pollsEvery > 0 && pollsEvery.Seconds() < seconds {
+		return fmt.Sprintf("next poll within %.0f s", pollsEvery.Seconds())
+	}
+	return fmt.Sprintf("next check-in in %.0f s", seconds)
 }
 
 // noteCheckIn tells a user at a terminal, once per watch, that an order waits only for its machine's next check-in.
@@ -35,15 +39,15 @@ func (s *watching) noteCheckIn(ctx context.Context, m *watched) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, checkInWithin)
 	defer cancel()
-	row, err := s.Machines.Machine(ctx, m.ID)
+	row, pollsEvery, err := s.Machines.MachineAndPolling(ctx, m.ID)
 	if err != nil || row.LastCheckAgeS == nil { // a token may be unable to read machines
 		return
 	}
 	name := s.Report.Label(m.Machine)
 	if len(s.members) == 1 {
-		s.notef("fleet: waiting for %s to fetch the order (%s)", name, NextCheckIn(row))
+		s.notef("fleet: waiting for %s to fetch the order (%s)", name, NextCheckIn(row, pollsEvery))
 	} else {
-		s.notef("fleet: machines without SSH fetch the order when they check in (%s: %s)", name, NextCheckIn(row))
+		s.notef("fleet: machines without SSH fetch the order when they check in (%s: %s)", name, NextCheckIn(row, pollsEvery))
 	}
 }
 

@@ -18,11 +18,11 @@ import (
 // checkedIn is a plane whose machines checked in 18 seconds ago.
 type checkedIn struct{}
 
-func (checkedIn) Machine(context.Context, string) (wire.Machine, error) {
+func (checkedIn) MachineAndPolling(context.Context, string) (wire.Machine, time.Duration, error) {
 	var row wire.Machine
 	row.IntervalS = 30
 	row.LastCheckAgeS = new(18.0)
-	return row, nil
+	return row, 0, nil
 }
 
 func TestWatchShowsNextCheckInOnce(t *testing.T) {
@@ -53,5 +53,18 @@ func TestWatchShowsNextCheckInOnce(t *testing.T) {
 				t.Errorf("%s: the note appears %d times, want %d: %q", tc.name, got, tc.want, screen.String())
 			}
 		})
+	}
+}
+
+func TestNoteNamesEarlierOfPollAndCheckIn(t *testing.T) {
+	row := wire.Machine{IntervalS: 30, LastCheckAgeS: new(26.0)}
+	for every, want := range map[time.Duration]string{
+		0:               "next check-in in 4 s",
+		2 * time.Second: "next poll within 2 s",
+		5 * time.Second: "next check-in in 4 s",
+	} {
+		if got := NextCheckIn(row, every); got != want {
+			t.Errorf("polling every %v: got %q, want %q", every, got, want)
+		}
 	}
 }

@@ -1,0 +1,59 @@
+package ledger
+
+import (
+	"bytes"
+	"context"
+	"encoding/binary"
+	"time"
+
+	"fleet.example/fleet/planed/order"
+)
+
+// interactiveSuffix marks a machine's second record in Invited. A job's order therefore neither extends nor shortens the
+// polling for a user, and released replicas still find the record that they know.
+const interactiveSuffix = "/interactive"
+
+// invite lets the order's machine ask often for a while, if the order belongs to a small batch.
+func (s *Ledger) invite(t *tx, o *order.Order, now time.Time) error {
+	b, err := s.bookOf(t).batch(o.Terms.BatchNumber)
+	if b == nil || !b.Small() {
+		return err
+	}
+	put := func(key string, lasts time.Duration) error {
+		return t.Put(Invited, []byte(key), SeqKey(uint64(now.Add(lasts).UnixMilli())))
+	}
+	if err := put(o.Machine, order.InvitedFor); err != nil || !b.Interactive {
+		return err
+	}
+	return put(o.Machine+interactiveSuffix, order.InteractiveFor)
+}
+
+// PollsEvery implements store.Orders.
+func (s *Ledger) PollsEvery(ctx context.Context, machine string, now time.Time) (time.Duration, error) {
+	return Result(ctx, s.backend.ViewMachine, func(t Reader) (time.Duration, error) { return pollsEvery(t, machine, now), nil })
+}
+
+func pollsEvery(t Reader, machine string, now time.Time) time.Duration {
+	every := order.Every
+	for _, key := range [][]byte{[]byte(machine), []byte(machine + interactiveSuffix)} {
+		every = min(every, invitedIn(key, t.Get(Invited, key), now))
+	}
+	return every
+}
+
+// invitedIn returns when a record from the table Invited lets the machine ask again, or order.Every if it is not in effect.
+// One that is too far ahead is not, because the clock was set back.
+func invitedIn(key, value []byte, now time.Time) time.Duration {
+	if len(value) != 8 {
+		return order.Every
+	}
+	lasts, longest := order.InvitedFor, order.Every
+	if bytes.HasSuffix(key, []byte(interactiveSuffix)) {
+		lasts, longest = order.InteractiveFor, order.InteractiveGap
+	}
+	left := time.UnixMilli(int64(binary.BigEndian.Uint64(value))).Sub(now)
+	if left <= 0 || left > 2*lasts {
+		return order.Every
+	}
+	return min(order.InvitedAgainIn(lasts-left), longest)
+}
