@@ -73,14 +73,12 @@ func (b devBox) discardsBlindKeys() {
 		b.awaitFile("asked"+n, "asked\n")
 	}
 
-	b.ssh.Stall() // the key is sent, and arrives late
+	b.ssh.Stall() // the connection survives, so the key arrives as it would with ssh
 	io.WriteString(window.terminal, "\n")
 	window.shows("connection lost (no answer for 8s)")
 	ask("1")
 	b.ssh.Flow()
-	window.shows("discarded the keys")
-	window.shows("Push 1?")
-	window.answers("no", "answer 1 is [no]")
+	window.shows("answer 1 is []")
 
 	b.ssh.Refuse(true) // the key waits in the client
 	b.ssh.Reset()
@@ -88,7 +86,7 @@ func (b devBox) discardsBlindKeys() {
 	io.WriteString(window.terminal, "\n")
 	ask("2")
 	b.ssh.Refuse(false)
-	b.poll("the second notice", func() error {
+	b.poll("the notice", func() error {
 		if _, after, _ := strings.Cut(window.screen.String(), "Push 2?"); !strings.Contains(after[strings.LastIndex(after, "discarding keys")+1:], "discarded the keys") {
 			return errors.New(after)
 		}
@@ -107,8 +105,10 @@ func (b devBox) discardsKeysTypedAtDepot() {
 		}
 		return nil
 	})
+	b.crashRelay()
 	b.depot.Stall()
 	window := b.typing("attach", "--via-depot", "box", "asks")
+	window.shows("to connect through the depot")
 	io.WriteString(window.terminal, "\n")
 	b.depot.Flow()
 	window.shows("discarded the keys")

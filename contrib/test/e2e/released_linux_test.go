@@ -48,6 +48,10 @@ func testReleasedProgramsAndDataWork(t *testing.T, release released.Release) {
 			if out := w.must("fleet", "exec", "box", "--", "echo", "hello"); out != "hello\n" {
 				t.Errorf("%s, %s: exec printed %q", when, name, out)
 			}
+			window := w.typing("exec", "-t", "box", "--", "sh", "-c", `echo ready; read line; echo "got [$line]"`)
+			window.shows("ready")
+			window.answers("keys", "got [keys]")
+			window.ends("")
 			if out := w.must("fleet", "exec", "-w", "work", "box", "--", "pwd"); !strings.HasSuffix(out, "/work\n") {
 				t.Errorf("%s, %s: the workspace is at %q", when, name, out)
 			}
