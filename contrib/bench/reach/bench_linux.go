@@ -14,7 +14,9 @@
 //   - copybytes: the bytes that copies send, compared with rsync -z
 //   - watches: reports of changed files
 //   - sessions: session starts, memory of session hosts, keystrokes and output
-//   - distance: returning to a session, Ctrl-C, input, forwards and keystrokes at a round trip of 100 ms
+//   - distance: returning to a session, Ctrl-C, input and forwards at a round trip of 100 ms
+//   - sharing: keystrokes during a copy, and a copy beside an idle shell
+//   - upload: fleet run --file to a distant depot, compared with curl
 //   - orders: fleet run on one machine
 //
 // The first argument is the directory of the programs, which must contain artifacts/. An
@@ -71,7 +73,8 @@ func run(ctx context.Context, bin, part string, size manySize) error {
 		name string
 		do   func(context.Context, *bench) error
 	}{{"warm", warm}, {"connect", connect}, {"trips", trips}, {"jumps", jumps}, {"many", size.measure}, {"sudo", size.throughSudo},
-		{"links", links}, {"copies", copies}, {"gigabyte", gigabyte}, {"copybytes", copyBytes}, {"watches", watches}, {"sessions", sessions}, {"distance", distance}, {"orders", orders}, {"meetings", relays}} {
+		{"links", links}, {"copies", copies}, {"gigabyte", gigabyte}, {"copybytes", copyBytes}, {"watches", watches}, {"sessions", sessions}, {"distance", distance},
+		{"sharing", sharing}, {"upload", upload}, {"orders", orders}, {"meetings", relays}} {
 		if part != "" && part != p.name {
 			continue
 		}

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"net"
 	"strings"
@@ -33,6 +32,10 @@ type farBox struct {
 
 // distance compares everyday work on a distant machine with ssh and tmux.
 func distance(ctx context.Context, b *bench) error {
+	return onFarBox(ctx, b, farBox.returns, farBox.interrupts, farBox.forwards, farBox.input, farBox.largeCopy)
+}
+
+func onFarBox(ctx context.Context, b *bench, measures ...func(farBox) error) error {
 	h, err := b.lab.Host(ctx, lab.HostSpec{Name: "box", Accounts: []lab.Account{{Name: "dana", HomeBytes: 4 << 30}}})
 	if err != nil {
 		return err
@@ -56,8 +59,8 @@ func distance(ctx context.Context, b *bench) error {
 	if err := f.script("fleet mux start; fleet exec box -- true; $ssh -fNM box >/dev/null 2>&1; head -c 30000000 /dev/urandom >dump"); err != nil {
 		return err
 	}
-	for _, measure := range []func() error{f.returns, f.interrupts, f.forwards, f.echoesDuringCopy, f.input, f.largeCopy} {
-		if err := measure(); err != nil {
+	for _, measure := range measures {
+		if err := measure(f); err != nil {
 			return err
 		}
 	}
@@ -162,33 +165,6 @@ $ssh -O forward -L 127.0.0.1:18081:127.0.0.1:8080 box`)
 		}
 		return turns(farRounds, requests("ssh -L", "18081"), requests("fleet forward", "18082"))
 	})
-}
-
-func (f farBox) echoesDuringCopy() error {
-	for _, tool := range [][2]string{{"$ssh -t box", "scp -F config dump box:first"}, {"fleet shell box", "fleet cp dump box:second"}} {
-		err := f.inWindow(tool[0], func(p *typist) error {
-			if err := p.begin(); err != nil {
-				return err
-			}
-			copied := make(chan error, 1)
-			go func() { copied <- f.script(tool[1]) }()
-			time.Sleep(2 * time.Second) // the queues fill
-			var took []time.Duration
-			for len(copied) == 0 || took == nil {
-				d, err := p.stroke()
-				if err != nil {
-					return errors.Join(err, <-copied)
-				}
-				took = append(took, d)
-			}
-			spread("echo during "+tool[1], took)
-			return <-copied
-		})
-		if err != nil {
-			return err
-		}
-	}
-	return nil
 }
 
 // largeCopy shows that a copy still gets its lanes on a fast link.

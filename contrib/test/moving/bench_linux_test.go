@@ -4,12 +4,16 @@ package moving_test
 
 import (
 	"errors"
+	"io"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"slices"
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/creack/pty"
 )
 
 // defaultWorld returns a world whose plane has the default intervals.
@@ -79,6 +83,48 @@ func BenchmarkFurtherOrder(b *testing.B) {
 	}
 	b.ReportMetric(0, "ns/op")
 	b.ReportMetric(longest.Seconds(), "max-s-after-submit")
+}
+
+// BenchmarkRunAfterPause measures fleet run at a terminal, after the user has read for about two and a half minutes. Each
+// machine has a different pause, so that the commands are spread over a check-in interval.
+func BenchmarkRunAfterPause(b *testing.B) {
+	w := defaultWorld(b)
+	w.agentd = withoutBlockers(b, bin)
+	names := []string{"a", "b", "c", "d", "e", "f", "g", "h"}
+	for _, name := range names {
+		w.readyForOrders(name)
+	}
+	var total, longest time.Duration
+	for b.Loop() {
+		w.runAtTerminal("--all", "--yes")
+		time.Sleep(150 * time.Second)
+		for i, name := range names {
+			time.Sleep(time.Duration(i) * 700 * time.Millisecond)
+			took := w.runAtTerminal(name)
+			total += took
+			longest = max(longest, took)
+		}
+	}
+	b.ReportMetric(0, "ns/op")
+	b.ReportMetric(total.Seconds()/float64(b.N*len(names)), "mean-s")
+	b.ReportMetric(longest.Seconds(), "max-s")
+}
+
+func (w *world) runAtTerminal(selection ...string) time.Duration {
+	cmd := exec.CommandContext(w.t.Context(), program("fleet"), slices.Concat([]string{"run"}, selection, []string{"--sign-key", w.key, "--", "true"})...)
+	cmd.Env = append(slices.Clone(w.env), "FLEET_NO_INPUT=0", "FLEET_NO_MUX=1")
+	began := time.Now()
+	terminal, err := pty.Start(cmd)
+	if err != nil {
+		w.t.Fatal(err)
+	}
+	defer terminal.Close()
+	defer time.AfterFunc(patience, func() { cmd.Process.Kill() }).Stop()
+	screen, _ := io.ReadAll(terminal) // it fails when fleet exits
+	if err := cmd.Wait(); err != nil {
+		w.t.Fatalf("%v: %s", err, screen)
+	}
+	return time.Since(began)
 }
 
 // readyForOrders starts a machine to which fleet can send orders without SSH.

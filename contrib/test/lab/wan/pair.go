@@ -141,7 +141,7 @@ func (c *pair) write(d Direction, queue <-chan chunk) {
 			c.drainAndReset(to)
 			return
 		}
-		free = time.Now().Add(c.cost(d, len(data)))
+		free = c.proxy.occupy(d, c.cost(d, len(data)))
 	}
 }
 
@@ -178,6 +178,18 @@ func (c *pair) cost(d Direction, n int) time.Duration {
 		return 0
 	}
 	return time.Duration(n) * time.Second / time.Duration(rate)
+}
+
+// occupy returns when a connection may send again, after a chunk with the given cost.
+func (x *Proxy) occupy(d Direction, cost time.Duration) time.Time {
+	const timerSlack = 5 * time.Millisecond // late timers must not lower the rate
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	if !x.profile.Shared {
+		return time.Now().Add(cost)
+	}
+	x.free[d] = time.Now().Add(max(time.Until(x.free[d]), -timerSlack) + cost)
+	return x.free[d]
 }
 
 func (c *pair) until(at time.Time) bool {

@@ -23,6 +23,8 @@ type Profile struct {
 	// UpBytes and DownBytes limit the bytes per second of each connection, to the server
 	// and back. 0 means no limit.
 	UpBytes, DownBytes int
+	// Shared makes all connections share those limits. They take turns, as behind a router with fair queueing.
+	Shared bool
 	// DialTimeout limits the time to connect to the target. The default is 10 s.
 	DialTimeout time.Duration
 	// Settle is how long the server must send nothing before a swallowed answer counts as
@@ -54,6 +56,7 @@ type Proxy struct {
 	swallow   *Swallow
 	refuse    bool
 	forwarded [2]int64
+	free      [2]time.Time // when a shared link has sent all chunks so far
 }
 
 // Listen starts a proxy on addr that forwards to the TCP address target. "127.0.0.1:0"
