@@ -113,7 +113,11 @@ func TestShortHelpExplainsEachUsualFlagOnOneLine(t *testing.T) {
 func TestGuessedCommandGetsRealCommandLine(t *testing.T) {
 	for guess, step := range guesses {
 		filled := strings.Replace(step.Command, "MACHINE", "box", 1)
-		for line, want := range map[string]string{guess: step.Command, guess + " box": filled, "help " + guess: step.Command} {
+		lines := map[string]string{guess: step.Command, guess + " box": filled, "help " + guess: step.Command}
+		if strings.Contains(guess, " --") { // a flag has no help page of its own
+			lines = map[string]string{guess: step.Command}
+		}
+		for line, want := range lines {
 			if said, exit := printed(line); exit != 2 || !strings.Contains(said, want+"\n") {
 				t.Errorf("fleet %s: exit %d: %s", line, exit, said)
 			}

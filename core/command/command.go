@@ -44,7 +44,7 @@ type App struct {
 	// Aliases maps an unlisted name to the commands that it can mean, at any level. The first command that accepts the
 	// arguments runs. A command or an external command with the alias's name takes precedence.
 	Aliases map[string][]string
-	// Guesses has the hints for commands that people expect and that do not exist. A key is a name such as "team ls".
+	// Guesses has the hints for commands that people expect and that do not exist. A key is a name such as "team ls" or "exec --sudo".
 	// If the person has typed one argument, it replaces the word MACHINE.
 	Guesses map[string]remedy.Step
 
@@ -125,6 +125,8 @@ type Command struct {
 	Light bool
 	// Standalone tells App.Around that this command and those below it need no preparation at all.
 	Standalone bool
+	// MistakenFor is added to the hint of a usage error, for users who probably want another command.
+	MistakenFor string
 	// Resumes means that repeating the command continues its work, which the hint of an interrupt then says.
 	Resumes bool
 
@@ -377,6 +379,9 @@ func (a *App) report(std IO, inv *invocation, err error) int {
 	exit := f.Exit
 	if inv != nil && inv.leaf != nil {
 		exit = ReplaceExit(exit, inv.leaf.FailureExit, inv.strict)
+		if exit == fault.Usage && inv.leaf.MistakenFor != "" {
+			f = f.WithHint("%s", joined(f.Hint, inv.leaf.MistakenFor))
+		}
 	}
 	var passed *Exit
 	if asExit(err, &passed) {

@@ -2,6 +2,7 @@ package command
 
 import (
 	"math"
+	"os"
 	"slices"
 	"strings"
 
@@ -118,6 +119,9 @@ func (a *App) resolveInto(inv *invocation, line []string) (*invocation, error) {
 		case strings.HasPrefix(word, "-") && word != "-":
 			n, err := inv.flag(args)
 			if err != nil {
+				if step, known := a.guess(inv.path, word); known {
+					err = fault.Of(err).WithSteps(step)
+				}
 				return inv, a.flagError(inv, err)
 			}
 			args = args[n:]
@@ -131,8 +135,11 @@ func (a *App) resolveInto(inv *invocation, line []string) (*invocation, error) {
 				continue
 			}
 			at := len(line) - len(args)
-			return inv, fault.Usagef("`--` is missing before the command to run").
-				WithHint("%s", a.line(line[:at], []string{"--"}, program(args)))
+			hint := a.line(line[:at], []string{"--"}, program(args))
+			if inv.leaf.Program.Has("script") && isLocalFile(word) {
+				hint = "to send the local file and run it: " + a.line(line[:at], scriptFlag(args)) + "\nif the machine already has it: " + hint
+			}
+			return inv, fault.Usagef("`--` is missing before the command to run").WithHint("%s", hint)
 		default:
 			if err := inv.checkArgument(word); err != nil {
 				return inv, err
@@ -142,6 +149,20 @@ func (a *App) resolveInto(inv *invocation, line []string) (*invocation, error) {
 		}
 	}
 	return inv, nil
+}
+
+// isLocalFile reports whether a word is the relative path of a file on this workstation.
+func isLocalFile(word string) bool {
+	st, err := os.Stat(word)
+	return err == nil && st.Mode().IsRegular() && !strings.HasPrefix(word, "/")
+}
+
+// scriptFlag rewrites a command so that its program is sent with --script.
+func scriptFlag(command []string) []string {
+	if len(command) == 1 {
+		return []string{"--script", command[0]}
+	}
+	return append([]string{"--script", command[0], "--"}, command[1:]...)
 }
 
 // isFurtherArgument reports whether a word is another machine, as in "db1 db2 hostname", and not the start of the command.

@@ -27,10 +27,11 @@ type personAddOptions struct {
 func personAddCommand() *command.Command {
 	var opts personAddOptions
 	return command.WithDone(&command.Command{
-		Name:    "add",
-		Args:    "NAME",
-		Summary: "invite a user",
-		Help:    "fleet writes the invitation to --out. For an existing user, the invitation adds a key and can raise their role. To lower a role, use fleet person role.",
+		Name:        "add",
+		Args:        "NAME",
+		Summary:     "invite a user",
+		Help:        "fleet writes the invitation to --out. For an existing user, the invitation adds a key and can raise their role. To lower a role, use fleet person role.",
+		MistakenFor: "this command only creates a login; to give a colleague access to the machines, see: fleet help team add",
 		Flags: command.Flags{
 			command.String(&opts.role, "role", "member", "`ROLE`: member, operator or owner").SetAnywhere(&opts.roleSet),
 			command.Duration(&opts.expires, "expires", 0, "the invitation expires after `D`"),
