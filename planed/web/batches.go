@@ -29,6 +29,8 @@ func titleOf(kind, id string) string {
 	switch {
 	case kind == "":
 		return id
+	case kind == wire.KindRelay:
+		return "relayed connection"
 	case kind == wire.KindRun:
 		return kind + " " + id
 	}
