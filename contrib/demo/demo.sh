@@ -252,7 +252,12 @@ join_account() {
   run fleet exec box -- sh -c 'echo "hello from $(uname -n)"; id -un'
 }
 
-on_terminal() { "$tools/terminal" "$@" | tee "$dir/terminal"; }
+# In a pipe, the escape sequences and blank lines that redraw a screen are only noise.
+show_screen() {
+  if [ -t 1 ]; then cat; return; fi
+  LC_ALL=C sed -E $'s,\033(\\[[0-?]*[ -/]*[@-~]|\\][^\a]*\a|[ -/]*[0-~]),,g; s/\r+$//; s/.*\r//; /^ *$/d'
+}
+on_terminal() { "$tools/terminal" "$@" | tee "$dir/terminal" | show_screen; }
 
 leave_and_return() {
   say "Start a program on a terminal, leave it with Ctrl-\\ in the middle of a question, and return to answer"
