@@ -15,6 +15,16 @@ import (
 )
 
 func TestFailuresNameTheCauseButNotTheProxy(t *testing.T) { // R18
+	t.Run("Apply", func(t *testing.T) { checkFailures(t, Setting.Apply) })
+	t.Run("Tunnel", func(t *testing.T) {
+		checkFailures(t, func(s Setting, tr *http.Transport, roots string) *http.Transport {
+			tr.DialContext = s.Tunnel(tr.DialContext, roots)
+			return tr
+		})
+	})
+}
+
+func checkFailures(t *testing.T, route func(Setting, *http.Transport, string) *http.Transport) {
 	plane := httptest.NewTLSServer(http.NotFoundHandler())
 	defer plane.Close()
 	plain, secure := fakeproxy.Start(t, "http", "127.0.0.1"), fakeproxy.Start(t, "https", "127.0.0.1")
@@ -34,7 +44,7 @@ func TestFailuresNameTheCauseButNotTheProxy(t *testing.T) { // R18
 			}
 			return new(net.Dialer).DialContext(ctx, network, addr)
 		}
-		client := http.Client{Transport: Setting{URL: secret.Of(c.url)}.Apply(tr, c.roots)}
+		client := http.Client{Transport: route(Setting{URL: secret.Of(c.url)}, tr, c.roots)}
 		resp, err := client.Get(strings.Replace(plane.URL, "127.0.0.1", "plane.invalid", 1))
 		if err == nil {
 			resp.Body.Close()

@@ -32,6 +32,9 @@ type firstAnswer struct {
 	read bool
 }
 
+// NetConn returns the underlying connection, as tls.Conn does.
+func (c *firstAnswer) NetConn() net.Conn { return c.Conn }
+
 func (c *firstAnswer) Read(p []byte) (int, error) {
 	if c.read {
 		return c.Conn.Read(p)
