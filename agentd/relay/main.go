@@ -86,13 +86,14 @@ func certifiedHostKey(plan wire.RelayPlan) (ssh.Signer, error) {
 type host struct {
 	plan  wire.RelayPlan
 	proxy proxy.Setting // the last setting that could be read
+	ports depot.PortHistory
 }
 
 func (h *host) arrive(ctx context.Context) (waiting, error) {
 	if setting, err := proxy.Load(h.plan.Data); err == nil && setting != nil {
 		h.proxy = *setting
 	}
-	return depot.Arrive(ctx, h.plan.Place, depot.Machine, depot.Route{Proxy: h.proxy, ProxyRoots: h.plan.ProxyRoots})
+	return depot.Arrive(ctx, h.plan.Place, depot.Machine, depot.Route{Proxy: h.proxy, ProxyRoots: h.plan.ProxyRoots, Ports: &h.ports})
 }
 
 func (h *host) dial(ctx context.Context, name string) (net.Conn, error) {

@@ -19,6 +19,7 @@ import (
 
 	"fleet.example/fleet/core/client/dialer"
 	"fleet.example/fleet/core/client/proxy"
+	"fleet.example/fleet/core/protocol/alpn"
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/core/text/printable"
 )
@@ -80,7 +81,7 @@ type (
 	untrustedError struct{ error } // the system's roots do not verify the certificate
 )
 
-// ProxyForbids reports whether the rules of the proxy have kept a request from the depot.
+// ProxyForbids reports whether the rules of the proxy have kept a request from the depot, on every port.
 func ProxyForbids(err error) bool {
 	failure, _ := errors.AsType[proxyError](err)
 	return failure.forbids
@@ -103,12 +104,15 @@ type Route struct {
 	// ClockLag returns how far the local clock is known to be behind. A certificate without a pin is verified for that much
 	// later, so that a machine in 1970 reaches a bucket. It can be nil.
 	ClockLag func() time.Duration
+	// Ports lets successive clients share what they learn about the network. It can be nil.
+	Ports *PortHistory
 }
 
 // Client sends requests to a depot. It is safe for concurrent use. Its errors contain no token and no URL.
 type Client struct {
 	url, pin  string
 	transport *http.Transport
+	ports     *portDialer // nil if there is only one port to try
 	borrowed  bool
 }
 
@@ -128,6 +132,7 @@ func newClient(url, pin string, route Route, dial dialFunc) *Client {
 	if pin != "" {
 		config.InsecureSkipVerify = true // the pin replaces the check of names, dates and roots
 		config.VerifyConnection = checkPin
+		config.NextProtos = []string{alpn.HTTP, alpn.Depot} // the plane may have taken over the URL's port from nginx
 	} else if route.ClockLag != nil {
 		config.Time = func() time.Time { return time.Now().Add(route.ClockLag()) }
 	}
@@ -141,12 +146,17 @@ func newClient(url, pin string, route Route, dial dialFunc) *Client {
 		DisableCompression:     true,
 		ExpectContinueTimeout:  2 * time.Second,
 	}
-	return &Client{url: url, pin: pin, transport: route.Proxy.Apply(transport, route.ProxyRoots)}
+	if pin == "" || !hasSecondPort(url) {
+		return &Client{url: url, pin: pin, transport: route.Proxy.Apply(transport, route.ProxyRoots)}
+	}
+	ports := &portDialer{open: route.Proxy.Tunnel(transport.DialContext, route.ProxyRoots), config: config, history: cmp.Or(route.Ports, new(PortHistory))}
+	transport.DialTLSContext = ports.dial
+	return &Client{url: url, pin: pin, transport: transport, ports: ports}
 }
 
 // Borrow returns a client that uses the same connections, and leaves them open when it is closed.
 func (c *Client) Borrow() *Client {
-	return &Client{url: c.url, pin: c.pin, transport: c.transport, borrowed: true}
+	return &Client{url: c.url, pin: c.pin, transport: c.transport, ports: c.ports, borrowed: true}
 }
 
 // Close closes the idle connections, unless they are borrowed.
@@ -228,15 +238,35 @@ func (c *Client) exchange(ctx context.Context, r request, receive func(*http.Res
 }
 
 func (c *Client) unreachable(ctx context.Context, err error) error {
-	switch failure := proxy.Failure(err); {
-	case failure != nil:
-		err = proxyError{errors.New(strings.Replace(failure.Error(), "the plane", "the depot", 1)), proxy.Forbids(err)}
-	case ctx.Err() != nil:
+	both, bothFailed := errors.AsType[*portsError](err)
+	switch {
+	case bothFailed:
+		own := describeFailure(both.own)
+		if refusal, is := own.(proxyError); is && !proxy.Forbids(both.plane) {
+			own = proxyError{error: refusal.error} // port 443 is allowed, so the depot may only be restarting
+		}
+		err = fmt.Errorf("%w; port %s also failed: %v", own, planePort, describeFailure(both.plane))
+	case ctx.Err() == nil || proxy.Failure(err) != nil:
+		err = describeFailure(err)
+	case c.ports != nil && c.ports.tryingBoth.Load() > 0:
+		err = fmt.Errorf("%w; port %s was also tried", ErrSilent, planePort)
+	default:
 		err = ErrSilent
-	case errors.As(err, new(*tls.CertificateVerificationError)):
-		err = untrustedError{errors.New(printable.Line(err.Error()))}
-	case !errors.Is(err, ErrPin):
-		err = errors.New(printable.Line(err.Error()))
 	}
 	return fmt.Errorf("%w %s: %w", ErrUnreachable, c.url, err)
+}
+
+// describeFailure returns a printable error of the right kind for a network error.
+func describeFailure(err error) error {
+	switch failure := proxy.Failure(err); {
+	case failure != nil:
+		return proxyError{errors.New(strings.Replace(failure.Error(), "the plane", "the depot", 1)), proxy.Forbids(err)}
+	case errors.Is(err, context.Canceled):
+		return ErrSilent
+	case errors.As(err, new(*tls.CertificateVerificationError)):
+		return untrustedError{errors.New(printable.Line(err.Error()))}
+	case errors.Is(err, ErrPin):
+		return err
+	}
+	return errors.New(printable.Line(err.Error()))
 }

@@ -78,6 +78,9 @@ type guarded struct {
 	own   atomic.Int64 // the interval of a machine that has its own, as a time.Duration
 	kib   int          // "sent" converted to KiB; protected by g.mu
 
+	hello   []byte // see recordHello; only the reading goroutine uses these two
+	greeted bool
+
 	person atomic.Bool                // the client seems to be a person (see handshakes)
 	turn   atomic.Pointer[handshakes] // the queue in which this connection holds a handshake slot, or nil
 }
@@ -183,6 +186,7 @@ func (g *guard) weigh(d *guarded, kib int) {
 func (d *guarded) Read(b []byte) (int, error) {
 	n, err := d.Conn.Read(b)
 	if n > 0 && d.state.Load() != int32(http.StateActive) {
+		d.recordHello(b[:n])
 		if sent := d.sent.Add(int64(n)); sent>>10 > (sent-int64(n))>>10 {
 			d.g.weigh(d, int(sent>>10))
 		}

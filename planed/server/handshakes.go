@@ -47,6 +47,7 @@ func (h *handshakes) admit(hello *tls.ClientHelloInfo) (*tls.Config, error) {
 	if !ok {
 		return nil, nil
 	}
+	d.takeHello() // the connection stays with the plane
 	if len(hello.SupportedProtos) > 0 {
 		d.person.Store(true)
 		if h = h.people; !h.await() {

@@ -76,7 +76,7 @@ func (s *Server) standIn() {
 		if err != nil {
 			continue // this socket cannot be kept, so the next Server opens a new one
 		}
-		config := &tls.Config{MinVersion: tls.VersionTLS13, GetCertificate: s.present, GetConfigForClient: s.handshakes.admit}
+		config := &tls.Config{MinVersion: tls.VersionTLS13, GetCertificate: s.present, GetConfigForClient: s.greet}
 		if addr == o.MTLSListen {
 			config = s.mtlsConfig()
 		}

@@ -247,7 +247,7 @@ func (s *Server) listen(mtls net.Listener) error {
 		TLSConfig: &tls.Config{
 			MinVersion:         tls.VersionTLS13,
 			GetCertificate:     s.present,
-			GetConfigForClient: s.handshakes.admit,
+			GetConfigForClient: s.greet,
 		},
 	}
 	// Open the metrics listener first, so that it is ready as soon as the main port accepts connections.

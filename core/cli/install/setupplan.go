@@ -116,6 +116,10 @@ func (s *setup) checkReachable(ctx context.Context) error {
 		return nil
 	}
 	urls := []string{s.record.URL, s.record.DepotURL}
+	planeHost, planePort := planehost.SplitURL(s.record.URL)
+	if depotHost, _ := planehost.SplitURL(s.record.DepotURL); depotHost == planeHost && planePort == planehost.HTTPSPort {
+		urls = urls[:1] // the plane's port also leads to the depot
+	}
 	failures := make([]error, len(urls))
 	var wg sync.WaitGroup
 	for i, url := range urls {

@@ -3,7 +3,6 @@ package server
 import (
 	"context"
 	"log/slog"
-	"net"
 	"time"
 
 	"fleet.example/fleet/core/command"
@@ -65,7 +64,7 @@ func runServe(ctx context.Context, c *command.Call, opts *serveflag.Options) err
 		return err
 	}
 	defer server.Close()
-	listener, err := net.Listen("tcp", opts.Listen)
+	listener, err := listen(opts.Listen, c.Getenv, log)
 	if err != nil {
 		return err
 	}

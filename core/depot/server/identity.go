@@ -16,6 +16,7 @@ import (
 	"path/filepath"
 	"time"
 
+	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/core/system/durable"
 )
@@ -57,7 +58,7 @@ func createIdentity(path string) ([]byte, error) {
 	}
 	// Clients check only the pin, so the certificate needs no host name and no end.
 	template := &x509.Certificate{
-		Subject:     pkix.Name{CommonName: "fleet depot"},
+		Subject:     pkix.Name{CommonName: depot.CertificateName},
 		NotBefore:   time.Now(),
 		NotAfter:    time.Date(9999, 12, 31, 23, 59, 59, 0, time.UTC), // RFC 5280, section 4.1.2.5
 		KeyUsage:    x509.KeyUsageDigitalSignature,
