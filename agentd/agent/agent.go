@@ -42,6 +42,7 @@ import (
 	"fleet.example/fleet/agentd/certificate"
 	"fleet.example/fleet/agentd/check"
 	"fleet.example/fleet/agentd/credential"
+	"fleet.example/fleet/agentd/depotwatch"
 	"fleet.example/fleet/agentd/facts"
 	"fleet.example/fleet/agentd/health"
 	"fleet.example/fleet/agentd/hostshutdown"
@@ -56,6 +57,7 @@ import (
 	"fleet.example/fleet/agentd/stopfile"
 	"fleet.example/fleet/agentd/token"
 	"fleet.example/fleet/agentd/workspace"
+	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/install/artifact"
 	"fleet.example/fleet/core/protocol/machinekey"
 	"fleet.example/fleet/core/protocol/wire"
@@ -121,7 +123,8 @@ type Agent struct {
 	workspaces     *workspace.Manager
 	orders         atomic.Pointer[order.Runner] // nil until the journal of orders has been opened
 	journalTried   <-chan struct{}              // see startedRunner
-	depotBlock     depotBlock
+	depotWatch     depotwatch.Watcher
+	depotPorts     depot.PortHistory
 	uploads        *outputupload.Uploader
 	tokens         *token.Set
 	groups         *login.Groups
@@ -218,6 +221,7 @@ func (a *Agent) Run(ctx context.Context) (err error) {
 	wg.Go(func() { a.sessions.Reap(rctx) })
 	wg.Go(func() { a.runOrders(rctx, tried) })
 	wg.Go(func() { a.uploads.Run(rctx) })
+	wg.Go(func() { a.depotWatch.Run(rctx) })
 	wg.Go(func() { a.keepGuard(rctx, restartedInPlace) })
 	defer func() {
 		a.handingOver.Store(errors.Is(err, ErrHandoff) || a.replaced())
@@ -369,6 +373,7 @@ func (a *Agent) setUp(ctx context.Context) error {
 	a.workspaces = &workspace.Manager{Dir: filepath.Join(a.Dirs.Data, agentpath.WorkspacesDir), Run: a.Dirs.Runtime, Account: a.Account, Getenv: a.Getenv, Umask: a.Umask, Log: a.Log}
 	a.uploads = &outputupload.Uploader{Sessions: a.sessions, Dial: a.dialDepot, Paused: a.latched.Load, Key: a.signingKey, PlaneNow: a.planeNow, Log: a.Log}
 	a.uploads.Init()
+	a.setUpDepotWatch()
 	a.sessions.Delegated = a.underSystemd("user") || a.underSystemd("system")
 	a.sessions.Activity = activitylog.In(a.Dirs.Data, a.Log)
 	a.sessions.Halted = a.haltsOrders
@@ -447,7 +452,7 @@ func (a *Agent) findings() []wire.Blocker {
 	if b := a.groupBlocker(); b != nil {
 		out = append(out, *b)
 	}
-	if b := a.depotBlock.warning.Load(); b != nil {
+	if b := a.depotWatch.Warning(); b != nil {
 		out = append(out, *b)
 	}
 	if e := a.sockErr.Load(); e != nil {

@@ -34,7 +34,7 @@ func (a *Agent) runOrders(ctx context.Context, tried func()) {
 	}
 	a.readSigners() // a new key signs the report; findings reports an error
 	sessions := &orderSessions{sessions: a.sessions, workspaces: a.workspaces, uploads: a.uploads, route: a.depotRoute, data: a.Dirs.Data,
-		planeNow: a.planeNow, releases: a.releases, checks: releaseChecks{a}, settle: a.settleReleases}
+		planeNow: a.planeNow, releases: a.releases, checks: releaseChecks{a}, settle: a.settleReleases, depotUses: newDepotOrders(&a.depotWatch)}
 	r := &order.Runner{Journal: j, Sessions: sessions, Dial: a.dialForOrders, Holds: a.holdsOrders,
 		Now: time.Now, Log: a.Log, ShutdownPending: func() bool { return hostshutdown.Pending(time.Now()) }, Check: a.checkSoon, DiskForgets: a.diskForgets,
 		SigningKey: a.signingKey}

@@ -24,6 +24,7 @@ type orderSessions struct {
 	sessions   *session.Manager
 	workspaces *workspace.Manager
 	uploads    *outputupload.Uploader
+	depotUses  *depotOrders
 	route      func() depot.Route
 	data       string // the data directory
 	runtime    string // the runtime directory
@@ -38,6 +39,14 @@ type orderSessions struct {
 
 // Start implements order.Sessions.
 func (s *orderSessions) Start(ctx context.Context, o *wire.Order, id string, begin func() error) error {
+	err := s.start(ctx, o, id, begin)
+	if err == nil {
+		s.depotUses.started(id, o)
+	}
+	return err
+}
+
+func (s *orderSessions) start(ctx context.Context, o *wire.Order, id string, begin func() error) error {
 	kept, unusable := login.Kept(s.data)
 	if unusable != nil {
 		s.sessions.Log.Warn("starting an order without the saved login environment; run fleet install to save it again", "error", unusable)
@@ -185,6 +194,7 @@ func notStarted(err error) error {
 // Look implements order.Sessions. A version is therefore recorded before the result of its order is.
 func (s *orderSessions) Look(id string) order.Outcome {
 	outcome := s.sessions.Outcome(id)
+	s.depotUses.observe(id, outcome)
 	if outcome.State == wire.SessionExited {
 		s.settle()
 	}

@@ -94,7 +94,12 @@ func ReachAfresh(ctx context.Context, data string, to wire.OrderReach, clockLag 
 	if to.Depot == "" {
 		return check.Reach(ctx, store, certificate.Open(credential.Dir(data), store.Machine), via)
 	}
-	client := depot.NewClient(to.Depot, to.Pin, routeToDepot(store, via, func() time.Duration { return clockLag }))
+	return reachDepot(ctx, depot.Location{URL: to.Depot, Pin: to.Pin}, routeToDepot(store, via, func() time.Duration { return clockLag }))
+}
+
+// reachDepot returns nil if the depot responds at all.
+func reachDepot(ctx context.Context, at depot.Location, route depot.Route) error {
+	client := depot.NewClient(at.URL, at.Pin, route)
 	defer client.Close()
 	if _, _, err := client.Ask(ctx, http.MethodHead, "/"); errors.Is(err, depot.ErrUnreachable) {
 		return err

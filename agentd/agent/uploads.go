@@ -1,11 +1,7 @@
 package agent
 
 import (
-	"cmp"
 	"context"
-	"errors"
-	"net/url"
-	"sync/atomic"
 	"time"
 
 	"fleet.example/fleet/agentd/credential"
@@ -17,7 +13,9 @@ import (
 
 // depotRoute returns the machine's current way to a depot.
 func (a *Agent) depotRoute() depot.Route {
-	return routeToDepot(a.store, a.proxy.Load().Setting, a.clockLag)
+	route := routeToDepot(a.store, a.proxy.Load().Setting, a.clockLag)
+	route.Ports = &a.depotPorts
+	return route
 }
 
 func routeToDepot(store *credential.Store, via proxy.Setting, clockLag func() time.Duration) depot.Route {
@@ -30,9 +28,7 @@ func routeToDepot(store *credential.Store, via proxy.Setting, clockLag func() ti
 
 func (a *Agent) dialDepot(grant *wire.DepotGrant) outputupload.Storage {
 	return watchedWriter{depot.NewWriter(grant, a.depotRoute()), func(err error) {
-		if a.depotBlock.note(err, grant.URL) {
-			a.probes.Recheck()
-		}
+		a.depotWatch.Note(depot.Location{URL: grant.URL, Pin: grant.Pin}, err)
 	}}
 }
 
@@ -48,25 +44,18 @@ func (w watchedWriter) Put(ctx context.Context, o depot.Object, data []byte) err
 	return err
 }
 
-// depotBlock holds the warning depot_blocked, from an upload that the proxy forbids until one that reaches a depot. A
-// depot or a link that is only down changes nothing.
-type depotBlock struct{ warning atomic.Pointer[wire.Blocker] }
+func (a *Agent) setUpDepotWatch() {
+	a.depotWatch.Probe = func(ctx context.Context, at depot.Location) error { return reachDepot(ctx, at, a.depotRoute()) }
+	a.depotWatch.CheckedInSince = a.checkedInSince
+	a.depotWatch.Changed = func() { a.probes.Recheck() }
+	a.depotWatch.Init()
+}
 
-// note takes the result of an upload, and reports whether the warning has begun or ended. The warning has only the
-// depot's port, because the plane must not learn where the depot or the proxy is.
-func (d *depotBlock) note(err error, depotURL string) (changed bool) {
-	if err == nil || errors.As(err, new(*depot.Refusal)) {
-		return d.warning.Swap(nil) != nil
-	}
-	u, badURL := url.Parse(depotURL)
-	if badURL != nil || !depot.ProxyForbids(err) {
+func (a *Agent) checkedInSince(t time.Time) bool {
+	loop := a.loop.Load()
+	if loop == nil || a.latched.Load() {
 		return false
 	}
-	port := cmp.Or(u.Port(), "443")
-	remedy := "configure the proxy to allow the depot's host name and port"
-	if port != "443" {
-		remedy = "allow CONNECT to port " + port + ` at the proxy (in Squid: SSL_ports), or follow "Use only port 443" in docs/guides/plane.md`
-	}
-	return d.warning.Swap(&wire.Blocker{Code: wire.CodeDepotBlocked, Severity: wire.SeverityWarn, Remedy: remedy,
-		Detail: "the machine's proxy refuses to connect to the depot on port " + port + ", so output, file transfers and shells cannot get through"}) == nil
+	age, answered := loop.Answered()
+	return answered && age < time.Since(t)
 }

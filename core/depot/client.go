@@ -146,7 +146,7 @@ func newClient(url, pin string, route Route, dial dialFunc) *Client {
 		DisableCompression:     true,
 		ExpectContinueTimeout:  2 * time.Second,
 	}
-	if pin == "" || !hasSecondPort(url) {
+	if !(Location{URL: url, Pin: pin}).HasSecondPort() {
 		return &Client{url: url, pin: pin, transport: route.Proxy.Apply(transport, route.ProxyRoots)}
 	}
 	ports := &portDialer{open: route.Proxy.Tunnel(transport.DialContext, route.ProxyRoots), config: config, history: cmp.Or(route.Ports, new(PortHistory))}

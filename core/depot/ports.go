@@ -48,10 +48,10 @@ func (h *PortHistory) patience(usual time.Duration) time.Duration {
 	return min(max(usual, 2*time.Duration(h.took.Load())), connectWithin)
 }
 
-// hasSecondPort reports whether port 443 is worth trying for a pinned depot. On loopback, no firewall is in the way.
-func hasSecondPort(depotURL string) bool {
-	u, err := url.Parse(depotURL)
-	if err != nil || u.Port() == "" || u.Port() == planePort {
+// HasSecondPort reports whether clients also try port 443. On loopback they do not, because no firewall is in the way.
+func (l Location) HasSecondPort() bool {
+	u, err := url.Parse(l.URL)
+	if err != nil || l.Pin == "" || u.Port() == "" || u.Port() == planePort {
 		return false
 	}
 	return u.Hostname() != "localhost" && !net.ParseIP(u.Hostname()).IsLoopback()

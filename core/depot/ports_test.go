@@ -229,7 +229,7 @@ func TestBothPortsGoThroughProxy(t *testing.T) {
 
 func TestHasSecondPort(t *testing.T) {
 	for host, want := range map[string]bool{"a:8444": true, "192.0.2.1:9000": true, "a": false, "a:443": false, "localhost:8444": false, "[::1]:8444": false} {
-		if got := hasSecondPort("https://" + host); got != want {
+		if got := (Location{URL: "https://" + host, Pin: "pin"}).HasSecondPort(); got != want {
 			t.Errorf("%s: got %t", host, got)
 		}
 	}

@@ -46,7 +46,7 @@ var Kinds = []Kind{
 	{Name: wire.ConcernHealth, Critical: true, Notice: OwnEvents,
 		Machines: &Machines{Title: "Failing health checks", State: "failing a health check", Blocker: wire.CodeHealthFailing}},
 	{Name: wire.ConcernDepot, Notice: OwnEvents,
-		Machines: &Machines{Title: "Depot blocked by a proxy", State: "whose proxy refuses the depot", Blocker: wire.CodeDepotBlocked}},
+		Machines: &Machines{Title: "Depot unreachable", State: "unable to reach the depot", Blocker: wire.CodeDepotBlocked}},
 	{Name: wire.ConcernNever, Delay: time.Hour,
 		Machines: &Machines{Title: "Never checked in", State: "never checked", Presence: wire.Never}},
 	{Name: wire.ConcernStuck, Notice: OwnEvents,

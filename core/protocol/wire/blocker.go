@@ -10,7 +10,7 @@ const (
 const (
 	CodeVersionFailed = "version_failed" // the machine has returned to the previous version of its agent
 	CodeHealthFailing = "health_failing" // one of the machine's own health checks fails
-	CodeDepotBlocked  = "depot_blocked"  // the machine's proxy does not allow the depot
+	CodeDepotBlocked  = "depot_blocked"  // the machine checks in, but cannot reach the depot
 )
 
 // Codes of the blockers that a logout or a reboot makes serious. CodeNotAtBoot is also the code with which a machine

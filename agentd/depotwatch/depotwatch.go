@@ -1,0 +1,178 @@
+// Package depotwatch decides when a machine reports the warning depot_blocked.
+//
+// # Invariants
+//
+//   - A failed transfer only raises a suspicion. The warning requires two more failures, each after a new check-in, over at
+//     least a minute. An offline machine or a restarting depot therefore causes none. A proxy that forbids the depot is proof enough.
+//   - Any response from a depot clears the suspicion and the warning.
+//   - Without a suspicion, the watcher sends nothing. With one, an idle machine probes at most 220 times a month (R45).
+//   - The warning names only ports, because the plane must not learn where the depot or the proxy is.
+//
+// The state is in memory, so a restarted agent warns again only after the next failure.
+package depotwatch
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"net/url"
+	"sync"
+	"time"
+
+	"fleet.example/fleet/core/depot"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/backoff"
+)
+
+const (
+	warnAfter       = time.Minute
+	warnAfterProbes = 2
+	// The pause between probes is a quarter of the time since the first failure, within these limits.
+	shortestPause = 20 * time.Second
+	longestPause  = 4 * time.Hour
+	// lookEvery is how often the watcher checks whether a probe is due, while it has a suspicion.
+	lookEvery = 5 * time.Second
+)
+
+// Watcher tracks whether the depot is reachable. After Init, it is safe for concurrent use.
+type Watcher struct {
+	// Probe sends one small request to a depot. It must have its own deadline.
+	Probe func(context.Context, depot.Location) error
+	// CheckedInSince reports whether the plane has accepted a check-in since that time.
+	CheckedInSince func(time.Time) bool
+	// Changed is called when the warning begins or ends.
+	Changed func()
+
+	suspected chan struct{}
+	mu        sync.Mutex
+	outage    *outage // nil without a suspicion
+	warning   *wire.Blocker
+}
+
+// outage is a series of failures without a response in between.
+type outage struct {
+	depot         depot.Location
+	began, probed time.Time
+	pause         time.Duration // from "probed" until the next probe
+	probes        int
+}
+
+// Init must be called before any other method.
+func (w *Watcher) Init() { w.suspected = make(chan struct{}, 1) }
+
+// Warning returns the current warning, or nil.
+func (w *Watcher) Warning() *wire.Blocker {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.warning
+}
+
+// Note records the result of a request to a depot.
+func (w *Watcher) Note(at depot.Location, err error) { w.record(at, err, nil) }
+
+// Retry skips the current pause. Call it when new work needs the depot, because a user may just have fixed the network.
+func (w *Watcher) Retry(at depot.Location) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.outage != nil {
+		w.outage.depot = at
+		w.outage.pause = 0
+	}
+}
+
+// record takes a result. If it is that of a probe, "probed" is the outage for which the probe was sent.
+func (w *Watcher) record(at depot.Location, err error, probed *outage) {
+	w.mu.Lock()
+	warned := w.warning != nil
+	switch {
+	case err == nil, depot.Progressed(err), errors.As(err, new(*depot.Refusal)):
+		w.outage = nil
+		w.warning = nil
+	case probed != nil && probed != w.outage: // a transfer succeeded during the probe
+	case probed != nil:
+		probed.probes++
+		probed.probed = time.Now()
+		probed.pause = min(max(time.Since(probed.began)/4, shortestPause), longestPause)
+		if depot.ProxyForbids(err) || (probed.probes >= warnAfterProbes && time.Since(probed.began) >= warnAfter) {
+			w.warning = warningFor(at, err)
+		}
+	case errors.Is(err, depot.ErrUnreachable):
+		w.suspect(at)
+		if depot.ProxyForbids(err) {
+			w.warning = warningFor(at, err)
+		}
+	}
+	changed := warned != (w.warning != nil)
+	w.mu.Unlock()
+	if changed {
+		w.Changed()
+	}
+}
+
+// suspect begins an outage, unless there is one. The caller holds w.mu.
+func (w *Watcher) suspect(at depot.Location) {
+	if w.outage != nil {
+		return
+	}
+	w.outage = &outage{depot: at, began: time.Now(), probed: time.Now(), pause: shortestPause}
+	select {
+	case w.suspected <- struct{}{}:
+	default:
+	}
+}
+
+// Run probes the depot during each outage, until ctx ends.
+func (w *Watcher) Run(ctx context.Context) {
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-w.suspected:
+			w.followOutage(ctx)
+		}
+	}
+}
+
+func (w *Watcher) followOutage(ctx context.Context) {
+	for backoff.Sleep(ctx, lookEvery) {
+		w.mu.Lock()
+		current := w.outage
+		if current == nil {
+			w.mu.Unlock()
+			return
+		}
+		o := *current
+		w.mu.Unlock()
+		if time.Since(o.probed) < o.pause || !w.CheckedInSince(o.probed) {
+			continue
+		}
+		if err := w.Probe(ctx, o.depot); ctx.Err() == nil {
+			w.record(o.depot, err, current)
+		}
+	}
+}
+
+func warningFor(at depot.Location, err error) *wire.Blocker {
+	port := "443"
+	if u, err := url.Parse(at.URL); err == nil {
+		port = cmp.Or(u.Port(), port)
+	}
+	tried := port
+	if at.HasSecondPort() {
+		tried += " or 443"
+	}
+	problem := "the machine checks in, but cannot reach the depot"
+	remedy := "check that the depot is running, and allow port " + port + " in the machine's firewall or proxy"
+	switch {
+	case errors.Is(err, depot.ErrPin):
+		remedy = "a different server responds in its place; exempt the depot from TLS inspection in the machine's network"
+	case depot.ProxyForbids(err):
+		problem = "the machine's proxy refuses to connect to the depot"
+		remedy = "configure the proxy to allow the depot's host name and port " + port + " (in Squid: SSL_ports)"
+	}
+	if port != "443" {
+		remedy += `, or see "Use only port 443" in docs/guides/plane.md`
+	}
+	return &wire.Blocker{Code: wire.CodeDepotBlocked, Severity: wire.SeverityWarn, Remedy: remedy,
+		Detail: problem + " on port " + tried + ", so output, file transfers and shells cannot get through"}
+}

@@ -1,0 +1,113 @@
+package depotwatch
+
+import (
+	"context"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"fleet.example/fleet/core/client/proxy"
+	"fleet.example/fleet/core/depot"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/secret"
+)
+
+func TestProxyThatForbidsDepotIsAWarning(t *testing.T) {
+	const depotURL = "https://depot.invalid:8444"
+	through := func(status int) error {
+		server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(status) }))
+		defer server.Close()
+		writer := depot.NewWriter(&wire.DepotGrant{URL: depotURL}, depot.Route{Proxy: proxy.Setting{URL: secret.Of(server.URL)}})
+		defer writer.Close()
+		return writer.Put(t.Context(), depot.Object{Slot: depot.RandomSlot(), Stream: depot.Output}, []byte("x"))
+	}
+	var changed bool
+	w := &Watcher{Changed: func() { changed = true }}
+	w.Init()
+	for i, step := range []struct {
+		err            error
+		changed, warns bool
+	}{
+		{through(http.StatusServiceUnavailable), false, false},
+		{through(http.StatusForbidden), true, true},
+		{through(http.StatusForbidden), false, true},
+		{depot.ErrUnreachable, false, true},
+		{nil, true, false},
+	} {
+		changed = false
+		w.Note(depot.Location{URL: depotURL}, step.err)
+		b := w.Warning()
+		if changed != step.changed || (b != nil) != step.warns {
+			t.Fatalf("step %d: after %v, changed is %t, with %+v", i, step.err, changed, b)
+		}
+		if b != nil && (!strings.Contains(b.Detail, "8444") || strings.Contains(b.Detail+b.Remedy, "depot.invalid")) {
+			t.Errorf("want only the depot's port, got %+v", b)
+		}
+	}
+}
+
+// machine is a watcher whose first transfer has just failed.
+type machine struct {
+	Watcher
+	probes, changes atomic.Int32
+}
+
+func failingFor(t *testing.T, depotDown, planeDown time.Duration) *machine {
+	began := time.Now()
+	m := new(machine)
+	m.Changed = func() { m.changes.Add(1) }
+	m.CheckedInSince = func(since time.Time) bool {
+		last := time.Since(began).Truncate(30 * time.Second)
+		return last >= planeDown && began.Add(last).After(since)
+	}
+	m.Probe = func(context.Context, depot.Location) error {
+		m.probes.Add(1)
+		if time.Since(began) < depotDown {
+			return depot.ErrUnreachable
+		}
+		return nil
+	}
+	m.Init()
+	go m.Run(t.Context())
+	m.Note(depot.Location{}, depot.ErrUnreachable)
+	return m
+}
+
+func TestWarningBeginsAndEndsByItself(t *testing.T) { // R45
+	const month = 30 * 24 * time.Hour
+	for name, c := range map[string]struct {
+		depotDown, planeDown, after time.Duration
+		changes, mostProbes         int32
+	}{
+		"depot restart":             {55 * time.Second, 0, time.Hour, 0, 2},
+		"offline machine":           {time.Hour, time.Hour, 2 * time.Hour, 0, 1},
+		"depot starts after plane":  {time.Hour + 10*time.Second, time.Hour, 2 * time.Hour, 0, 2},
+		"firewall":                  {month, 0, 61 * time.Second, 1, 2},
+		"firewall for a month":      {2 * month, 0, month, 1, 220},
+		"firewall fixed in an hour": {time.Hour, 0, 76 * time.Minute, 2, 25},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			m := failingFor(t, c.depotDown, c.planeDown)
+			time.Sleep(c.after)
+			if m.changes.Load() != c.changes || m.probes.Load() > c.mostProbes {
+				t.Errorf("%s: the warning changed %d times, with %d probes; want %d, with at most %d", name, m.changes.Load(), m.probes.Load(), c.changes, c.mostProbes)
+			}
+		})
+	}
+}
+
+func TestNewWorkSkipsThePause(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := failingFor(t, 24*time.Hour, 0)
+		time.Sleep(24 * time.Hour)
+		m.Retry(depot.Location{})
+		time.Sleep(time.Minute)
+		if m.changes.Load() != 2 {
+			t.Errorf("the warning is %v after %d changes", m.Warning(), m.changes.Load())
+		}
+	})
+}
