@@ -1,6 +1,7 @@
 package setup
 
 import (
+	"cmp"
 	"context"
 	"crypto/x509"
 	"encoding/pem"
@@ -20,6 +21,9 @@ const (
 	depotIdentity = depotDir + "/identity.pem"
 )
 
+// formerListen is the setting with the addresses that the depot keeps serving after a move, separated by commas.
+const formerListen = "DEPOTD_FORMER_LISTEN"
+
 // setting returns the value of a variable in an EnvironmentFile of systemd, or "".
 func setting(file, name string) (value string) {
 	for line := range strings.Lines(file) {
@@ -36,6 +40,9 @@ func withSetting(file, name, value string) string {
 		return file
 	}
 	others := slices.DeleteFunc(slices.Collect(strings.Lines(file)), func(line string) bool { return setting(line, name) != "" })
+	if value == "" {
+		return strings.Join(others, "")
+	}
 	return withLine(strings.Join(others, ""), name+"="+value+"\n")
 }
 
@@ -46,11 +53,26 @@ func withLine(file, line string) string {
 	return file + line
 }
 
+// formerAddresses returns the addresses that the depot must keep serving besides the wanted one, because queued orders and
+// invitations contain the URL of their time. The settings are those before the move.
+func formerAddresses(settings string, was, want layout) []string {
+	former := strings.Split(setting(settings, formerListen), ",")
+	if was.depot != "" && !was.sharesPort() && portOf(was.depot) != portOf(want.depot) {
+		former = append(former, cmp.Or(setting(settings, "LISTEN"), ":"+depotPort))
+	}
+	return slices.DeleteFunc(former, func(address string) bool {
+		_, port, err := net.SplitHostPort(address)
+		return err != nil || port == portOf(want.depot) || port == portOf(want.plane)
+	})
+}
+
 func (s *server) startDepot(ctx context.Context) error {
 	settings, err := readFile(depotSettings)
 	if err != nil {
 		return err
 	}
+	former := strings.Join(formerAddresses(settings, s.was, s.want), ",")
+	settings = withSetting(settings, formerListen, former)
 	if listen := s.want.listeners()[depotUnit]; listen != s.was.listeners()[depotUnit] || s.want.sharesPort() { // else the person's address stays
 		settings = withSetting(settings, "LISTEN", listen)
 	}
@@ -69,7 +91,10 @@ func (s *server) startDepot(ctx context.Context) error {
 	}
 	s.Say("depot", "%s at %s, as the service depotd with its own account", startedWords(started), s.want.depot)
 	if s.was.depot != "" && s.was.depot != s.want.depot {
-		s.Say("depot", "no longer at %s; its users must run: fleet depot use %s --pin %s", s.was.depot, s.want.depot, s.depotPin)
+		s.Say("depot", "moved from %s; its users must run: fleet depot use %s --pin %s", s.was.depot, s.want.depot, s.depotPin)
+	}
+	if former != "" {
+		s.Say("depot", "also listens on %s for earlier orders and invitations; to stop that, remove %s from %s and restart depotd", former, formerListen, depotSettings)
 	}
 	return nil
 }

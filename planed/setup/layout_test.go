@@ -46,3 +46,22 @@ func TestOnlyMissingModuleBlamesPackage(t *testing.T) {
 		}
 	}
 }
+
+func TestMovedDepotKeepsFormerAddresses(t *testing.T) {
+	for name, c := range map[string]struct{ settings, from, to, want string }{
+		"new server":       {"", "", "https://a:8444", ""},
+		"no move":          {"LISTEN=:9000", "https://a:8444", "https://a:8444", ""},
+		"only a new name":  {"LISTEN=:8444", "https://a:8444", "https://d:8444", ""},
+		"behind nginx":     {"", "https://a:8444", "https://d", ":8444"},
+		"private address":  {"LISTEN=10.0.0.1:8444", "https://a:8444", "https://a:9000", "10.0.0.1:8444"},
+		"second move":      {"LISTEN=:9000\n" + formerListen + "=:8444", "https://a:9000", "https://d", ":8444,:9000"},
+		"repeated setup":   {formerListen + "=:8444", "https://d", "https://d", ":8444"},
+		"back from nginx":  {"LISTEN=" + innerDepot + "\n" + formerListen + "=:8444", "https://d", "https://a:8444", ""},
+		"the plane's port": {formerListen + "=:443", "https://a:8444", "https://a:8444", ""},
+	} {
+		got := formerAddresses(c.settings, layout{"https://a", c.from}, layout{"https://a", c.to})
+		if strings.Join(got, ",") != c.want {
+			t.Errorf("%s: got %q, want %q", name, got, c.want)
+		}
+	}
+}

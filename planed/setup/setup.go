@@ -11,6 +11,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"time"
 
 	"fleet.example/fleet/core/command"
@@ -221,6 +222,12 @@ func (s *server) ownAddresses(ctx context.Context) map[string]bool {
 	ours := map[string]bool{}
 	for u, addr := range listeners {
 		ours[addr] = ours[addr] || u.active(ctx)
+	}
+	settings, _ := readFile(depotSettings) // readLayout has reported any error
+	for former := range strings.SplitSeq(setting(settings, formerListen), ",") {
+		if _, port, err := net.SplitHostPort(former); err == nil && depotUnit.active(ctx) {
+			ours[":"+port] = true
+		}
 	}
 	return ours
 }

@@ -260,6 +260,8 @@ func TestSetupSharesPort443ThroughNginx(t *testing.T) {
 		t.Errorf("the second setup has replaced the processes %s by %s", before, after)
 	}
 
+	w.sh(kiosk, "root", "curl -sk -m 60 https://fleet.test:8444/") // earlier orders and invitations name the former port
+
 	// The kiosk is also the laptop, because only a host can have these names. Its firewall passes only port 443.
 	w.sh(kiosk, "root", `nft 'add table ip out; add chain ip out only { type filter hook output priority 0; }; add rule ip out only ip daddr `+server.Addr()+` tcp dport != 443 reject'`)
 	if err := os.CopyFS(kiosk.Root()+"/opt/fleet", os.DirFS(w.bin)); err != nil {
@@ -278,8 +280,9 @@ fleet run kiosk --file prices.txt -- cat prices.txt`, w.sh(server, "dana", "cat 
 		t.Errorf("the file has not come through the depot: %s", out)
 	}
 
-	w.setup(server, 0, "removed /etc/nginx\nno longer at https://depot.test", "--url https://fleet.test --depot-url https://fleet.test:8444")
+	w.setup(server, 0, "removed /etc/nginx\nmoved from https://depot.test", "--url https://fleet.test --depot-url https://fleet.test:8444")
 	w.sh(kiosk, "dana", "/opt/fleet/fleet whoami")
+	w.sh(kiosk, "dana", "cd; /opt/fleet/fleet run kiosk --file prices.txt -- cat prices.txt | grep tea") // the plane now hands over the former URL
 }
 
 func TestUpkeepAtTerminalOrdersMachinesWithoutLink(t *testing.T) {

@@ -53,7 +53,7 @@ grep -rs . /etc/systemd/system/planed.service.d /etc/systemd/system/nginx.servic
 			}
 			failures++
 			// Once both services work at the new addresses, a failure of the backup's timer is no reason to move them back.
-			hasMoved := strings.Contains(out, "forwards port 443") || (strings.Contains(out, "no longer at") && !strings.Contains(out, "restored the previous"))
+			hasMoved := strings.Contains(out, "forwards port 443") || (strings.Contains(out, "moved from") && !strings.Contains(out, "restored the previous"))
 			if hasMoved {
 				break
 			}
