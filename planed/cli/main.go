@@ -8,10 +8,12 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"syscall"
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/interrupt"
 	"fleet.example/fleet/planed/admin"
 	"fleet.example/fleet/planed/api"
 	"fleet.example/fleet/planed/datadir"
@@ -25,7 +27,11 @@ func Main(args []string, io command.IO, version string) int {
 	keepOwner(app.Commands)
 	whole := func() *command.App { return app }
 	app.Commands = append(app.Commands, command.ManualCommand(whole, "8"), command.CompleteCommand(whole, command.Completer{}))
-	return app.Main(args, io)
+	exit := app.Main(args, io)
+	if exit == fault.Interrupted {
+		interrupt.StopScript(syscall.SIGINT) // a shell stops only if it received that signal too
+	}
+	return exit
 }
 
 // App describes the commands of planed.

@@ -55,7 +55,7 @@ func runMigrate(ctx context.Context, c *command.Call, opts migrateOptions) error
 	if opts.to != "" {
 		move = storemove.ToFile
 	}
-	r, err := move(ctx, storemove.Options{Dir: dir, DSNFile: opts.dsnFile, Pause: func(ctx context.Context) error {
+	pause := func(ctx context.Context) error {
 		client, err := running(dir)
 		if client == nil {
 			return err
@@ -68,7 +68,13 @@ func runMigrate(ctx context.Context, c *command.Call, opts migrateOptions) error
 			return err
 		}
 		return client.Pause(ctx, abs)
-	}})
+	}
+	var r *storemove.Report
+	const hint = "nothing is lost; to finish the migration, or if the plane still responds with 503, run the same command again"
+	err = stopSafely(ctx, c, hint, func(ctx context.Context) (err error) {
+		r, err = move(ctx, storemove.Options{Dir: dir, DSNFile: opts.dsnFile, Pause: pause})
+		return err
+	})
 	return c.Show(r, err, func() error {
 		if r.Head == nil {
 			c.Notef("An earlier run of planed migrate already copied and verified the records.")

@@ -31,12 +31,13 @@ func setupCommand() *command.Command {
 own account, and writes one invitation for fleet login --invite-file. If the services were not
 installed from a package, setup copies both programs to /usr/local/bin and writes their units.
 
-The depot listens on port 8444 of the plane's host. If machines can reach only port 443, pass a
-second name for this host in --depot-url. setup then configures nginx's stream module to pass TLS
-through to both services by host name.
+The depot listens on port 8444 of the plane's host. If the plane uses port 443, clients that cannot
+reach 8444 use 443 for the depot too. If --depot-url has a second host name and the plane's port,
+setup configures nginx's stream module to route by name. A moved depot keeps its former port open.
 
 It is safe to run the command again. It keeps all data, and restarts a service only to change its
-settings or to replace a program that setup copied.
+settings or to replace a program that setup copied. If that fails or is interrupted, setup restores
+a running server's previous programs and settings.
 Until the first login, it accepts a corrected --url and replaces an expired or missing invitation.
 A new invitation does not revoke any key; if a key was stolen, first run
 planed recover-owner --lock-others.
@@ -92,7 +93,11 @@ func runSetup(ctx context.Context, c *command.Call, opts setupOptions) (err erro
 	if opts.restore.File != "" {
 		return runSetupRestore(ctx, c, opts)
 	}
-	result, err := setup.Run(ctx, opts.Options)
+	var result *setup.Result
+	err = stopSafely(ctx, c, "to finish the setup, run the same command again", func(ctx context.Context) (err error) {
+		result, err = setup.Run(ctx, opts.Options)
+		return err
+	})
 	if err != nil {
 		return err
 	}

@@ -43,7 +43,11 @@ func runSetupRestore(ctx context.Context, c *command.Call, opts setupOptions) er
 	if opts.unpack != "" {
 		return runUnpack(c, opts)
 	}
-	result, err := setup.Restore(ctx, opts.Options, opts.restore)
+	var result *setup.Result
+	err := stopSafely(ctx, c, "to finish the restore, run the same command again", func(ctx context.Context) (err error) {
+		result, err = setup.Restore(ctx, opts.Options, opts.restore)
+		return err
+	})
 	if err != nil {
 		return err
 	}

@@ -6,7 +6,8 @@
 //   - Run leaves no change until it has checked the URLs, the units, the ports and the invitation's file.
 //   - Each step compares the host with what is wanted, so a second Run finishes an interrupted one, and restarts no service
 //     that is as it should be. Run keeps the settings and signers that a user has added.
-//   - If a step fails on a server whose plane was running, Run restores the previous programs, settings and services.
+//   - If a step fails or the context ends on a server whose plane was running, Run restores the previous programs, settings and
+//     services.
 //   - A plane that has a user keeps its URL, and gets another owner's invitation only on request.
 //   - Nothing that the plane's account can read has the depot's secret, and the plane's files do not name the depot. The
 //     depot has only the digest of its own secret.

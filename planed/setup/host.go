@@ -12,6 +12,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strings"
+	"syscall"
 	"time"
 
 	"fleet.example/fleet/core/command"
@@ -94,10 +95,15 @@ func (u unit) failure(err error) error {
 }
 
 // run returns the standard output of a program. Its error has what the program printed on standard error.
+//
+// An interrupt does not stop the program. systemd would finish a killed systemctl's job anyway, and a failed query would make a
+// running service look stopped.
 func run(ctx context.Context, argv ...string) (string, error) {
-	ctx, cancel := context.WithTimeout(ctx, programWithin)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), programWithin)
 	defer cancel()
-	return output(exec.CommandContext(ctx, argv[0], argv[1:]...))
+	cmd := exec.CommandContext(ctx, argv[0], argv[1:]...)
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true} // out of reach of the terminal's signals
+	return output(cmd)
 }
 
 func output(cmd *exec.Cmd) (string, error) {

@@ -135,7 +135,7 @@ func (s *server) createPlane(ctx context.Context) error {
 	if s.sources[planeUnit] != "" {
 		self = planeUnit.localProgram()
 	}
-	ctx, cancel := context.WithTimeout(ctx, programWithin)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), programWithin) // an interrupt must not leave half a plane
 	defer cancel()
 	cmd := commandAs(ctx, account, self, "init", "--data", PlaneDir, "--url", s.want.plane, "--owner", cmp.Or(s.Owner, s.DefaultOwner))
 	if _, err := output(cmd); err != nil {

@@ -63,7 +63,7 @@ func Restore(ctx context.Context, o Options, from RestoreOptions) (*Result, erro
 	defer unlock()
 	s := &server{Options: o, sources: map[unit]string{}, isRestore: true}
 	r := &restoration{server: s, RestoreOptions: from}
-	if err := r.open(); err != nil {
+	if err := r.open(ctx); err != nil {
 		return nil, err
 	}
 	defer r.file.Close()
@@ -90,7 +90,7 @@ func Restore(ctx context.Context, o Options, from RestoreOptions) (*Result, erro
 // Unpack verifies a backup, and writes its files into a new directory. It needs neither root nor systemd.
 func Unpack(o Options, from RestoreOptions, dir string) (datadir.Plane, error) {
 	r := &restoration{server: &server{Options: o}, RestoreOptions: from}
-	if err := r.open(); err != nil {
+	if err := r.open(context.Background()); err != nil {
 		return datadir.Plane{}, err
 	}
 	defer r.file.Close()
@@ -107,7 +107,7 @@ func Unpack(o Options, from RestoreOptions, dir string) (datadir.Plane, error) {
 }
 
 // open verifies the backup. After a success, the caller must close r.file.
-func (r *restoration) open() (err error) {
+func (r *restoration) open(ctx context.Context) (err error) {
 	if r.key, err = readRecoveryKey(r.RecoveryKey); err != nil {
 		return err
 	}
@@ -119,6 +119,8 @@ func (r *restoration) open() (err error) {
 	if r.file, err = os.Open(r.File); err != nil {
 		return fmt.Errorf("cannot read the backup: %w", err)
 	}
+	stop := context.AfterFunc(ctx, func() { r.file.Close() }) // verifying a large backup takes minutes
+	defer stop()
 	if err := r.verify(verifying); err != nil {
 		r.file.Close()
 		return fmt.Errorf("cannot restore %s: %w", r.File, err)

@@ -93,7 +93,7 @@ func Run(ctx context.Context, o Options) (*Result, error) {
 	}
 	result := s.result(ctx)
 	result.Invited = invited
-	return result, nil
+	return result, ctx.Err()
 }
 
 // checkTypedURL accepts no URL if the host may have a plane, which has its own.
@@ -108,8 +108,12 @@ func checkTypedURL(url string) error {
 	return nil
 }
 
+// runSteps starts no further step after a failure or an interrupt.
 func runSteps(ctx context.Context, steps ...func(context.Context) error) error {
 	for _, step := range steps {
+		if err := ctx.Err(); err != nil {
+			return err
+		}
 		if err := step(ctx); err != nil {
 			return err
 		}
@@ -258,7 +262,7 @@ func (s *server) checkPorts(ctx context.Context) error {
 // tryURLs connects as a machine would. A failure is no error, because a host cannot always reach its own public address.
 func (s *server) tryURLs(ctx context.Context) (doubts []error) {
 	try := func(url, pin string) {
-		if err := checkServer(ctx, net.JoinHostPort(hostOf(url), portOf(url)), url, pin); err != nil {
+		if err := checkServer(ctx, net.JoinHostPort(hostOf(url), portOf(url)), url, pin); err != nil && ctx.Err() == nil {
 			doubts = append(doubts, fmt.Errorf("cannot reach %s from this host: %w", url, err))
 		}
 	}

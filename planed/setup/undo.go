@@ -13,6 +13,9 @@ import (
 	"fleet.example/fleet/core/system/durable"
 )
 
+// ErrUndoFailed is part of the error of a Run that may have left the plane offline.
+var ErrUndoFailed = errors.New("machines may be unable to check in, because restoring the previous settings also failed")
+
 // checkpoint is the state of the services before a change. Setup replaces files only by renaming, so a hard link keeps the
 // previous version of each, with its owner, mode and label.
 type checkpoint struct {
@@ -25,8 +28,8 @@ func previous(path string) string {
 	return filepath.Join(filepath.Dir(path), "."+filepath.Base(path)+".previous")
 }
 
-// undoable returns a step that runs the given steps. If one of them fails on a working server, it puts the services back as
-// they were, because machines cannot check in while the plane is between two layouts.
+// undoable returns a step that runs the given steps. After a failure or an interrupt on a working server, it puts the services
+// back as they were, because machines cannot check in while the plane is between two layouts.
 func (s *server) undoable(steps ...func(context.Context) error) func(context.Context) error {
 	return func(ctx context.Context) error {
 		servesMachines := s.plane.URL == s.want.plane && planeUnit.active(ctx)
@@ -44,7 +47,7 @@ func (s *server) undoable(steps ...func(context.Context) error) func(context.Con
 		}
 		changed, err := before.restore(context.WithoutCancel(ctx)) // each command has its own deadline
 		if err != nil {
-			return fault.New(fault.Failure, fault.CodeFailure, "%w; machines may be unable to check in, because restoring the previous settings also failed: %w", failure, err).
+			return fault.New(fault.Failure, fault.CodeFailure, "%w; %w: %w", fault.Of(failure), ErrUndoFailed, err).
 				WithHint("%s", fault.Of(err).Hint)
 		}
 		if changed {

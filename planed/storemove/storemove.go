@@ -32,6 +32,7 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/backoff"
 	"fleet.example/fleet/core/system/durable"
 	"fleet.example/fleet/planed/datadir"
 	"fleet.example/fleet/planed/store/bolt"
@@ -122,7 +123,18 @@ func (m *move) steps(all ...func() error) error {
 	return nil
 }
 
-func (m *move) set(ctx context.Context, state postgres.State, token string) error {
+// setGrace is how long a change of state may continue after an interrupt.
+const setGrace = 30 * time.Second
+
+// set changes the database's state. It outlasts an interrupt, which could otherwise leave neither store live.
+func (m *move) set(interruptible context.Context, state postgres.State, token string) error {
+	ctx, cancel := context.WithCancel(context.WithoutCancel(interruptible))
+	defer cancel()
+	stop := context.AfterFunc(interruptible, func() {
+		backoff.Sleep(ctx, setGrace)
+		cancel()
+	})
+	defer stop()
 	to := postgres.Status{State: state, Token: token}
 	err := m.db.Set(ctx, m.status, to)
 	if err == nil {
@@ -213,7 +225,7 @@ func (m *move) toFile(ctx context.Context) error {
 			func() error {
 				err := m.fetch(ctx, token)
 				if err != nil {
-					m.set(context.WithoutCancel(ctx), postgres.Live, "") // if this rollback fails, the plane is down until planed migrate is rerun
+					m.set(ctx, postgres.Live, "") // if this rollback fails, the plane is down until planed migrate is rerun
 				}
 				return err
 			},

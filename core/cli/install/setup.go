@@ -99,6 +99,14 @@ type setup struct {
 }
 
 func (opts *setupOptions) run(ctx context.Context, e *installenv.Env, c *factory.Call) error {
+	err := opts.setUp(ctx, e, c)
+	if err != nil && ctx.Err() != nil { // the error and its hint would blame the host or the network
+		return fault.New(fault.Interrupted, fault.CodeCanceled, "interrupted").WithHint("to continue, run: %s", c.Again())
+	}
+	return err
+}
+
+func (opts *setupOptions) setUp(ctx context.Context, e *installenv.Env, c *factory.Call) error {
 	request, err := opts.agent.request(c.Call)
 	if err := cmp.Or(err, opts.check(c)); err != nil {
 		return err
