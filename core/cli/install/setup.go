@@ -29,6 +29,9 @@ type setupDoc struct {
 	DepotURL string `json:"depot_url"`
 	KeysDir  string `json:"keys_dir"`
 	Machine  string `json:"machine,omitempty"` // its ID, with --name
+	// After an upgrade: the new version, and the path of the backup on the host.
+	UpgradedTo string `json:"upgraded_to,omitempty"`
+	Backup     string `json:"backup,omitempty"`
 }
 
 type setupOptions struct {
@@ -37,6 +40,7 @@ type setupOptions struct {
 	owner         string
 	keyFile       string
 	keysDir       string
+	upgrade       bool
 }
 
 func setupCommand(b installenv.Build) *command.Command {
@@ -53,7 +57,11 @@ you in, and creates your team.
 Machines store the plane's URL, so prefer a DNS name. Without a terminal, pass --url or --yes.
 
 If setup is interrupted, run the same command again. You can still correct --url until you are
-logged in. fleet refuses a host that already has a plane, unless this workstation set it up.`,
+logged in. fleet refuses a host that already has a plane, unless this workstation set it up.
+
+--upgrade backs up an existing server, and installs this version of planed and depotd. If they do
+not start, it restores the previous programs. It works from any workstation, never downgrades, and
+leaves a packaged server to its package manager. --yes does not imply --upgrade.`,
 		Min: 1, Max: 1,
 		Positional: []*string{&opts.agent.host},
 		Flags: slices.Concat(command.JSONFlags(false), command.Flags{
@@ -63,6 +71,7 @@ logged in. fleet refuses a host that already has a plane, unless this workstatio
 			command.String(&opts.owner, "owner", "", "your `NAME` at the plane (default: your account on the host, or admin for root)"),
 			command.String(&opts.keyFile, "key", "", keyring.Usage),
 			command.String(&opts.keysDir, "keys-dir", "", "move the root key and the recovery key into `DIR` (default: a directory in ~/fleet-keys)"),
+			command.Bool(&opts.upgrade, "upgrade", "back up an existing server, and upgrade it to this version"),
 			command.Bool(&opts.agent.yes, "yes", "accept the plan and its URL; allow sending your sudo password to the host"),
 		}, opts.agent.destination.Flags()),
 		Light: true,
@@ -96,6 +105,8 @@ type setup struct {
 	host     planehost.Host
 	found    planehost.State
 	record   *planehost.Record
+
+	upgradedTo, backup string // see setupDoc
 }
 
 func (opts *setupOptions) run(ctx context.Context, e *installenv.Env, c *factory.Call) error {
@@ -118,7 +129,10 @@ func (opts *setupOptions) setUp(ctx context.Context, e *installenv.Env, c *facto
 	if err := s.prepareServer(ctx, e, request); err != nil {
 		return err
 	}
-	result := setupDoc{Schema: schemaSetup, URL: s.record.URL, DepotURL: s.record.DepotURL, KeysDir: s.record.KeysDir}
+	result := setupDoc{Schema: schemaSetup, URL: s.record.URL, DepotURL: s.record.DepotURL, KeysDir: s.record.KeysDir, UpgradedTo: s.upgradedTo, Backup: s.backup}
+	if !s.record.LoggedIn { // the server was only upgraded, and its keys are elsewhere
+		return c.Show(result, nil, nil)
+	}
 	next := []string{"To add a machine: fleet install HOST --name NAME", "Or, if it is behind NAT: fleet admit NAME"}
 	if request.Name != "" {
 		var installed *wire.Install
@@ -167,9 +181,15 @@ func (s *setup) prepareServer(ctx context.Context, e *installenv.Env, request in
 	if err := s.inspect(ctx); err != nil {
 		return err
 	}
-	if s.record.LoggedIn {
-		err = s.logInAgain(ctx)
-	} else {
+	s.record, err = planehost.OpenRecord(s.stateDir, s.found)
+	switch {
+	case s.upgrade && s.found.URL != "" && fault.CodeOf(err) == wire.CodeConflict:
+		return s.upgradeOnly(ctx, e)
+	case err != nil:
+		return err
+	case s.record.LoggedIn:
+		err = s.logInAgain(ctx, e)
+	default:
 		err = s.create(ctx, e, account.Config.HostName)
 	}
 	if err != nil {
@@ -187,10 +207,7 @@ func (s *setup) inspect(ctx context.Context) (err error) {
 	if s.host.Facts, err = hostshell.CollectFacts(ctx, s.host.Account, nil); err != nil {
 		return err
 	}
-	if s.found, err = s.host.Inspect(ctx); err != nil {
-		return err
-	}
-	s.record, err = planehost.OpenRecord(s.stateDir, s.found)
+	s.found, err = s.host.Inspect(ctx)
 	return err
 }
 
@@ -214,6 +231,9 @@ func (s *setup) create(ctx context.Context, e *installenv.Env, hostName string) 
 			return err
 		}
 	}
+	if programs == nil { // the host's own programs may be older
+		return s.considerUpgrade(ctx, e)
+	}
 	return nil
 }
 
@@ -222,6 +242,10 @@ func (s *setup) programsToUpload(e *installenv.Env) (*artifact.Artifact, error) 
 	if s.found.Planed != "" {
 		return nil, nil
 	}
+	return s.serverArtifact(e)
+}
+
+func (s *setup) serverArtifact(e *installenv.Env) (*artifact.Artifact, error) {
 	signers, err := e.Signers()
 	if err != nil {
 		return nil, err
@@ -272,12 +296,14 @@ func (s *setup) logIn(ctx context.Context) error {
 }
 
 // logInAgain logs in to a server that is already set up. It is called instead of create.
-func (s *setup) logInAgain(ctx context.Context) error {
-	r := s.record
-	if cmp.Or(s.url, r.URL) != r.URL || cmp.Or(s.depotURL, r.DepotURL) != r.DepotURL {
-		return fault.New(fault.Refused, wire.CodeConflict, "the host already has a plane at %s and a depot at %s, and they are in use", r.URL, r.DepotURL).
-			WithHint("to move the plane with its machines, see: fleet help rotate url")
+func (s *setup) logInAgain(ctx context.Context, e *installenv.Env) error {
+	if err := s.checkSameURLs(); err != nil {
+		return err
 	}
+	if err := s.considerUpgrade(ctx, e); err != nil {
+		return err
+	}
+	r := s.record
 	login := people.Login{KeyFile: s.keyFile}
 	if _, err := login.LogIn(ctx, s.call, r.URL); err != nil {
 		return err

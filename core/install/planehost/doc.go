@@ -5,6 +5,8 @@
 //
 //   - A setup has a random ID. This workstation stores it first, and the host stores it before planed runs. Only a setup with
 //     that ID continues on a host that has a plane.
+//   - An upgrade needs no ID, because it reads no secret and changes no URL. It follows a backup, never installs an older
+//     version, and replaces only programs that planed setup copied.
 //   - Each step can be repeated. A step waits for one that a lost connection has left running.
 //   - Root runs a program only if no other account can change it, or a directory above it.
 //   - A key is deleted on the host only after its copy is flushed to this workstation's disk. No key here is ever replaced.

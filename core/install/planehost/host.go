@@ -53,9 +53,8 @@ type State struct {
 	Firewall   string       // "ufw", "firewalld", or "" if neither is active
 }
 
-// inspectScript prints lines of a name and a value. exposed() prints each part of a path that another account can change.
-const inspectScript = `
-[ -d /run/systemd/system ] || { echo no-systemd; exit; }
+// exposedFunctions defines exposed(), which prints each part of a path that another account can change.
+const exposedFunctions = `
 exposed() {
   for p in "$1" "$(readlink -f "$1")"; do
     while [ -n "$p" ]; do
@@ -65,6 +64,11 @@ exposed() {
   done
 }
 refuse_exposed() { found=$(exposed "$1"); [ -z "$found" ] || { echo "exposed $found"; exit; }; }
+`
+
+// inspectScript prints lines of a name and a value.
+const inspectScript = exposedFunctions + `
+[ -d /run/systemd/system ] || { echo no-systemd; exit; }
 refuse_exposed "$work"
 [ ! -d "$work" ] || lock
 for dir in /usr/bin /usr/local/bin; do
@@ -100,8 +104,7 @@ func parseState(text string) (State, error) {
 			return s, fault.New(fault.Refused, "no_systemd", "the server requires Linux with systemd").
 				WithHint("on a host without systemd, run planed init and planed serve yourself")
 		case "exposed":
-			return s, fault.New(fault.Refused, "data_unusable", "%q on the host is writable by a non-root account, so fleet will not run programs from it as root", value).
-				WithHint("check its contents, then make root its owner and remove write permission for group and others")
+			return s, errExposed(value)
 		case "planed":
 			s.Planed = value
 		case "id":
@@ -121,6 +124,11 @@ func parseState(text string) (State, error) {
 		}
 	}
 	return s, nil
+}
+
+func errExposed(path string) error {
+	return fault.New(fault.Refused, "data_unusable", "%q on the host is writable by a non-root account, so fleet will not run programs from it as root", path).
+		WithHint("check its contents, then make root its owner and remove write permission for group and others")
 }
 
 // startScript runs planed setup, which writes its secrets into the working directory. $1 is the ID. A setup that has created no

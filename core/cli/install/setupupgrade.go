@@ -1,0 +1,119 @@
+package install
+
+import (
+	"cmp"
+	"context"
+
+	"fleet.example/fleet/core/cli/support/installenv"
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/install/artifact"
+	"fleet.example/fleet/core/install/planehost"
+	"fleet.example/fleet/core/protocol/wire"
+)
+
+// upgradeOnly handles --upgrade for a server that this workstation did not set up. It does not log in.
+func (s *setup) upgradeOnly(ctx context.Context, e *installenv.Env) error {
+	if s.agent.identity.name != "" {
+		return fault.Usagef("cannot use --name with a server that was not set up from this workstation").
+			WithHint("upgrade without --name, then use fleet install")
+	}
+	installed, err := s.host.Installation(ctx, s.found)
+	if err != nil {
+		return err
+	}
+	s.record = &planehost.Record{URL: s.found.URL, DepotURL: installed.DepotURL}
+	if err := s.checkSameURLs(); err != nil {
+		return err
+	}
+	return s.upgradeServer(ctx, e, installed)
+}
+
+// considerUpgrade upgrades an existing server if the user asks or agrees, and otherwise points out that it is outdated.
+func (s *setup) considerUpgrade(ctx context.Context, e *installenv.Env) error {
+	installed, err := s.host.Installation(ctx, s.found)
+	switch {
+	case s.upgrade && err != nil:
+		return err
+	case s.upgrade:
+		return s.upgradeServer(ctx, e, installed)
+	case err != nil, !artifact.Newer(s.call.Version, installed.PlanedVersion): // the rest of the setup does not need the version
+		return nil
+	}
+	s.call.Notef("the server runs %s, which is older than this fleet (%s)", installed.PlanedVersion, s.call.Version)
+	if refusal := fault.Of(installed.CheckReplaceable()); refusal != nil {
+		s.call.Notef("%s; %s", refusal.Msg, refusal.Hint)
+		return nil
+	}
+	agreed, err := s.offerUpgrade(ctx)
+	if err != nil {
+		return err
+	}
+	if agreed {
+		return s.upgradeServer(ctx, e, installed)
+	}
+	s.call.Notef("to upgrade it, run: %s", s.call.Again(command.TypedFlag{Name: "upgrade"}))
+	return nil
+}
+
+// offerUpgrade asks only if the command was typed. --yes is not consent, because scripts pass it without expecting a restart.
+func (s *setup) offerUpgrade(ctx context.Context) (bool, error) {
+	if s.agent.yes || !s.canAsk() {
+		return false, nil
+	}
+	terminal := command.TerminalOfTypedCommand()
+	if terminal == nil {
+		return false, nil
+	}
+	defer terminal.Close()
+	return s.call.Confirm(ctx, "Back up the server, upgrade it and restart its services (yes/no)? ")
+}
+
+func (s *setup) upgradeServer(ctx context.Context, e *installenv.Env, installed planehost.Installation) error {
+	if installed.Runs(s.call.Version) {
+		s.say("the server already runs %s", s.call.Version)
+		return nil
+	}
+	if err := installed.CheckReplaceable(); err != nil {
+		return err
+	}
+	programs, err := s.serverArtifact(e)
+	if err != nil {
+		return err
+	}
+	version := programs.Manifest.Version
+	if err := installed.CheckUpgrade(version); err != nil {
+		return err
+	}
+	if installed.Runs(version) {
+		s.say("the server already runs %s, the version of this workstation's server artifact", version)
+		return nil
+	}
+	s.say("uploading planed and depotd %s", version)
+	if _, err := s.host.Upload(ctx, programs); err != nil {
+		return err
+	}
+	if s.backup, err = s.host.BackUp(ctx, installed); err != nil {
+		return err
+	}
+	s.call.Notef("backed up the server to %s on the host", s.backup)
+	if err := s.host.Upgrade(ctx, installed, version); err != nil {
+		if now, _ := s.host.Installation(ctx, s.found); now.Runs(installed.PlanedVersion) { // without a response, fleet claims nothing
+			s.call.Notef("the server is still running %s", installed.PlanedVersion)
+		}
+		return err
+	}
+	s.upgradedTo = version
+	s.say("upgraded the server from %s to %s", installed.PlanedVersion, version)
+	return nil
+}
+
+// checkSameURLs refuses to move a server that is in use.
+func (s *setup) checkSameURLs() error {
+	r := s.record
+	if cmp.Or(s.url, r.URL) != r.URL || cmp.Or(s.depotURL, r.DepotURL) != r.DepotURL {
+		return fault.New(fault.Refused, wire.CodeConflict, "the host already has a plane at %s and a depot at %s, and they are in use", r.URL, r.DepotURL).
+			WithHint("to move the plane with its machines, see: fleet help rotate url")
+	}
+	return nil
+}

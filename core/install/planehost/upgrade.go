@@ -1,0 +1,137 @@
+package planehost
+
+import (
+	"context"
+	"fmt"
+	"strings"
+
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/install/artifact"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/hostshell"
+)
+
+// Installation describes the programs of a server.
+type Installation struct {
+	PlanedVersion, DepotdVersion string
+	DepotURL                     string
+
+	planed  string // its path
+	source  string // what installed the programs: "setup", a package manager, or "" if that is unknown
+	stopped bool   // a service is not running, as after a power cut during an upgrade
+	exposed string // a part of the upload directory's path that another account can change
+}
+
+// installationScript prints lines of a name and a value. $1 is the path of planed.
+const installationScript = exposedFunctions + `
+"$1" version
+"${1%/*}/depotd" version
+sed -n 's/^URL=/depot-url /p' /etc/fleet-depot/settings 2>/dev/null || :
+from_setup() { grep -qs '^# Written by planed setup' "$(systemctl show --value --property FragmentPath "$1")"; }
+if [ "$1" = /usr/local/bin/planed ] && from_setup planed && from_setup depotd; then
+  echo source setup
+elif dpkg -S "$1" >/dev/null 2>&1; then
+  echo source apt
+elif rpm -qf "$1" >/dev/null 2>&1; then
+  if command -v zypper >/dev/null; then echo source zypper; else echo source dnf; fi
+fi
+{ systemctl -q is-active planed && systemctl -q is-active depotd; } || echo stopped
+refuse_exposed "$programs"`
+
+// Installation examines the programs of a host that has a plane.
+func (h Host) Installation(ctx context.Context, s State) (Installation, error) {
+	in := Installation{planed: s.Planed}
+	if s.Planed == "" {
+		return in, in.CheckReplaceable()
+	}
+	out, err := hostshell.OutputOf(h.asRoot(ctx, installationScript, s.Planed))
+	if err != nil {
+		return in, fmt.Errorf("cannot read the server's version: %w", err)
+	}
+	for line := range strings.SplitSeq(string(out), "\n") {
+		switch name, value, _ := strings.Cut(line, " "); name {
+		case "planed":
+			in.PlanedVersion = value
+		case "depotd":
+			in.DepotdVersion = value
+		case "depot-url":
+			in.DepotURL, _ = wire.PlaneURL(strings.Trim(value, `"'`)) // planed setup replaces an invalid one
+		case "source":
+			in.source = value
+		case "stopped":
+			in.stopped = true
+		case "exposed":
+			in.exposed = value
+		}
+	}
+	return in, nil
+}
+
+// CheckReplaceable returns an error unless fleet may replace the programs. Its hint says what to do instead.
+func (in Installation) CheckReplaceable() error {
+	switch in.source {
+	case "setup":
+		if in.exposed != "" {
+			return errExposed(in.exposed)
+		}
+		return nil
+	case "apt":
+		return errPackaged(in.source, "fleet-plane_*.deb")
+	case "dnf", "zypper":
+		return errPackaged(in.source, "fleet-plane-*.rpm")
+	}
+	return fault.New(fault.Refused, wire.CodeConflict, "the server's programs were not installed by setup, so fleet will not replace them").
+		WithHint("upgrade planed and depotd the way they were installed, then run on the server: sudo planed setup")
+}
+
+func errPackaged(manager, file string) error {
+	return fault.New(fault.Refused, wire.CodeConflict, "the server's programs are managed by %s, so fleet will not replace them", manager).
+		WithHint("copy the new package to the server, and run there: sudo planed backup --server && sudo %s install ./%s && sudo planed setup", manager, file)
+}
+
+// Runs reports whether both services are running with this version.
+func (in Installation) Runs(version string) bool {
+	return in.PlanedVersion == version && in.DepotdVersion == version && !in.stopped
+}
+
+// CheckUpgrade returns an error if installing this version could be a downgrade.
+func (in Installation) CheckUpgrade(version string) error {
+	for _, installed := range []string{in.PlanedVersion, in.DepotdVersion} {
+		switch {
+		case artifact.Newer(installed, version):
+			return fault.New(fault.Refused, wire.CodeConflict, "the server runs %s, which is newer than %s; nothing was changed", installed, version).
+				WithHint("upgrade fleet on this workstation")
+		case installed != version && !artifact.Newer(version, installed):
+			return fault.New(fault.Refused, wire.CodeConflict, "cannot tell whether %s is newer than the server's version %q; nothing was changed", version, installed).
+				WithHint("to install it anyway, copy planed and depotd to the server, and run there: sudo planed backup --server && sudo ./planed setup")
+		}
+	}
+	return nil
+}
+
+// BackUp writes a backup with the installed programs, and returns its path on the host.
+func (h Host) BackUp(ctx context.Context, in Installation) (string, error) {
+	path, err := hostshell.OutputOf(h.asRoot(ctx, `enter; "$1" backup --server`, in.planed))
+	if err != nil {
+		return "", fmt.Errorf("cannot back up the server, so it was not upgraded: %w", err)
+	}
+	return strings.TrimSpace(string(path)), nil
+}
+
+// upgradeScript runs the uploaded planed, if the installed one ($1) is still version $2 and the uploaded one is still $3.
+const upgradeScript = `enter
+if [ "$("$1" version)" != "planed $2" ] || [ "$("$programs/planed" version)" != "planed $3" ]; then
+  echo "the programs changed in the meantime; another upgrade may be running" >&2
+  exit 1
+fi
+trap 'rm -f "$programs/planed" "$programs/depotd"; rmdir "$programs" 2>/dev/null || :' EXIT
+"$programs/planed" setup --json`
+
+// Upgrade installs the version that Upload has sent. If its services do not start, planed setup restores the previous programs.
+func (h Host) Upgrade(ctx context.Context, in Installation, version string) error {
+	result, err := h.asRoot(ctx, upgradeScript, in.planed, in.PlanedVersion, version)
+	if err == nil && result.Exit != 0 {
+		return startFailure(result)
+	}
+	return err
+}
