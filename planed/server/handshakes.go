@@ -4,8 +4,12 @@ import (
 	"crypto/tls"
 	"errors"
 	"runtime"
+	"slices"
 	"sync/atomic"
 	"time"
+
+	"fleet.example/fleet/core/protocol/alpn"
+	"fleet.example/fleet/core/protocol/cahint"
 )
 
 // handshakes limits concurrent TLS handshakes, so that a wave of reconnecting machines does not delay
@@ -16,9 +20,8 @@ import (
 // the machine backs off as in an outage. A slot is held from the client's hello until the plane begins to
 // write its reply. That span includes no network I/O, so a slow client cannot tie up a slot.
 //
-// People have separate slots and are never refused. The plane recognizes people by ALPN: fleet, browsers and
-// curl offer an application protocol, but agentd does not. This guess affects only fairness and grants no
-// rights.
+// Users have separate slots and are never refused. The plane recognizes them by ALPN (see callerOf), which affects
+// only fairness and grants no rights.
 type handshakes struct {
 	turns   chan struct{} // semaphore with one element for each occupied slot
 	waiting atomic.Int64
@@ -40,6 +43,27 @@ func newHandshakes(connections int, shed func()) *handshakes {
 	return &handshakes{turns: make(chan struct{}, turns), people: people, most: int64(min(1024, connections/4)), shed: shed}
 }
 
+// caller is the kind of client that a TLS hello announces.
+type caller int
+
+const (
+	userCaller caller = iota // fleet, a browser, curl or a health check
+	machineCaller
+	// unclearCaller is an agent or a fleet from 0.1.0-1614 to 0.1.0-2740, which send the same hello. Nearly all of them are
+	// machines, so they wait with the machines. They are never refused, because a user's command would fail.
+	unclearCaller
+)
+
+func callerOf(protocols []string) caller {
+	switch {
+	case len(protocols) == 0, slices.Contains(protocols, alpn.Machine):
+		return machineCaller
+	case slices.ContainsFunc(protocols, cahint.IsHint) && !slices.Contains(protocols, alpn.User):
+		return unclearCaller
+	}
+	return userCaller
+}
+
 // admit waits for a handshake slot. It is installed as tls.Config.GetConfigForClient only to hook into the
 // handshake, and always returns a nil configuration.
 func (h *handshakes) admit(hello *tls.ClientHelloInfo) (*tls.Config, error) {
@@ -48,12 +72,19 @@ func (h *handshakes) admit(hello *tls.ClientHelloInfo) (*tls.Config, error) {
 		return nil, nil
 	}
 	d.takeHello() // the connection stays with the plane
-	if len(hello.SupportedProtos) > 0 {
+	who := callerOf(hello.SupportedProtos)
+	limit := h.people.most
+	switch who {
+	case userCaller:
 		d.person.Store(true)
-		if h = h.people; !h.await() {
+		h = h.people
+	case machineCaller:
+		limit = h.most
+	}
+	if !h.await(limit) {
+		if who != machineCaller {
 			return nil, nil
 		}
-	} else if !h.await() {
 		h.shed()
 		d.Close() // send no TLS alert, because the machine could conclude that its certificate was refused
 		return nil, errHandshakes
@@ -64,15 +95,15 @@ func (h *handshakes) admit(hello *tls.ClientHelloInfo) (*tls.Config, error) {
 	return nil, nil
 }
 
-// await waits for a slot and reports whether it got one.
-func (h *handshakes) await() bool {
+// await waits for a slot and reports whether it got one. It does not wait behind "limit" or more others.
+func (h *handshakes) await(limit int64) bool {
 	select {
 	case h.turns <- struct{}{}:
 		return true
 	default:
 	}
 	defer h.waiting.Add(-1)
-	if h.waiting.Add(1) > h.most {
+	if h.waiting.Add(1) > limit {
 		return false
 	}
 	select {

@@ -7,6 +7,10 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"fleet.example/fleet/core/client/planecert"
+	"fleet.example/fleet/core/protocol/alpn"
+	"fleet.example/fleet/core/protocol/cahint"
 )
 
 // greeted returns the hello of a new connection. Its client reads nothing.
@@ -25,7 +29,7 @@ func TestHandshakesOfMachinesDoNotDelayPeople(t *testing.T) { // R19
 		g, h := newGuard(limits{}), newHandshakes(40, func() { shed.Add(1) })
 		admitted := make(chan net.Conn, cap(h.turns)+15)
 		for range cap(admitted) {
-			hello := greeted(t, g)
+			hello := greeted(t, g, planecert.Config("https://plane", "", nil).NextProtos...)
 			go func() {
 				if _, err := h.admit(hello); err == nil {
 					admitted <- hello.Conn
@@ -71,5 +75,32 @@ func TestMachinesDoNotTakeTheConnectionsOfPeople(t *testing.T) { // R19
 	}
 	if people != g.most/16 || shed != 200-(len(g.conns)-people) {
 		t.Fatalf("people keep %d connections; %d machines were reported as refused", people, shed)
+	}
+}
+
+func TestWhoWaitsBehindMachines(t *testing.T) { // R19
+	hint := cahint.Of([]byte("root"))
+	for name, c := range map[string]struct {
+		protocols      []string
+		waits, refused bool
+	}{
+		"agent":                {[]string{alpn.HTTP, alpn.Machine, hint}, true, true},
+		"agent without ALPN":   {nil, true, true},
+		"older agent or fleet": {[]string{alpn.HTTP, hint}, true, false},
+		"fleet":                {[]string{alpn.HTTP, alpn.User, hint}, false, false},
+		"browser":              {[]string{"h2", alpn.HTTP}, false, false},
+		"health check":         {[]string{alpn.HTTP}, false, false},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			g, h := newGuard(limits{}), newHandshakes(40, func() {})
+			for range cap(h.turns) {
+				h.admit(greeted(t, g))
+			}
+			began := time.Now()
+			_, err := h.admit(greeted(t, g, c.protocols...))
+			if waited := time.Since(began); (waited > 0) != c.waits || (err != nil) != c.refused {
+				t.Errorf("%s: waited %v, and got %v", name, waited, err)
+			}
+		})
 	}
 }

@@ -17,6 +17,7 @@ import (
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/alpn"
 	"fleet.example/fleet/core/protocol/cahint"
 	"fleet.example/fleet/core/system/durable"
 	"fleet.example/fleet/core/text/textfile"
@@ -177,7 +178,7 @@ func tryListen(addr string) error {
 func checkServer(ctx context.Context, addr, url, pin string) error {
 	ctx, cancel := context.WithTimeout(ctx, connectWithin)
 	defer cancel()
-	dialer := tls.Dialer{Config: &tls.Config{ServerName: hostOf(url), InsecureSkipVerify: true, NextProtos: []string{"http/1.1", cahint.Any}}}
+	dialer := tls.Dialer{Config: &tls.Config{ServerName: hostOf(url), InsecureSkipVerify: true, NextProtos: []string{alpn.HTTP, alpn.User, cahint.Any}}}
 	conn, err := dialer.DialContext(ctx, "tcp", addr)
 	if err != nil {
 		return err

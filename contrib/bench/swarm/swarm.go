@@ -17,6 +17,7 @@ import (
 	"fleet.example/fleet/agentd/check"
 	"fleet.example/fleet/agentd/credential"
 	agent "fleet.example/fleet/agentd/plane"
+	"fleet.example/fleet/core/client/planecert"
 	"fleet.example/fleet/core/client/proxy"
 	"fleet.example/fleet/core/protocol/wire"
 )
@@ -84,7 +85,7 @@ func Start(p *Plane, o Options) (*Swarm, error) {
 	if !roots.AppendCertsFromPEM([]byte(p.Roots)) {
 		return nil, errors.New("cannot parse the plane's root certificate")
 	}
-	s := &Swarm{options: o, checks: make(chan struct{}, maxChecks), sharing: make(chan struct{}, o.Connections), transport: &http.Transport{TLSClientConfig: &tls.Config{RootCAs: roots, MinVersion: tls.VersionTLS13},
+	s := &Swarm{options: o, checks: make(chan struct{}, maxChecks), sharing: make(chan struct{}, o.Connections), transport: &http.Transport{TLSClientConfig: planecert.Config(p.URL, p.Roots, roots),
 		MaxConnsPerHost: o.Connections, MaxIdleConnsPerHost: o.Connections, MaxIdleConns: o.Connections, ResponseHeaderTimeout: 15 * time.Second,
 		TLSHandshakeTimeout: 10 * time.Second, DisableCompression: true}}
 	for _, doc := range p.machines {

@@ -33,6 +33,7 @@ import (
 	"slices"
 	"time"
 
+	"fleet.example/fleet/core/protocol/alpn"
 	"fleet.example/fleet/core/protocol/cahint"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/textfile"
@@ -44,7 +45,7 @@ func Config(url, rootsPEM string, roots *x509.CertPool) *tls.Config {
 	host := wire.HostOf(url)
 	return &tls.Config{
 		MinVersion:         tls.VersionTLS13,
-		NextProtos:         append([]string{"http/1.1"}, cahint.OfRoots(rootsPEM)...),
+		NextProtos:         append([]string{alpn.HTTP, alpn.Machine}, cahint.OfRoots(rootsPEM)...),
 		RootCAs:            roots,
 		InsecureSkipVerify: true, // VerifyConnection takes the place of the default verification
 		VerifyConnection: func(state tls.ConnectionState) error {

@@ -7,6 +7,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"fleet.example/fleet/core/protocol/alpn"
 )
 
 // maxConnections is the maximum number of planes in a Connections pool.
@@ -106,6 +108,5 @@ func (c *Client) send(req *http.Request) (*http.Response, error) {
 	}
 }
 
-// personProtocols is the ALPN list for the TLS handshake. Machines send no such list. An overloaded plane can
-// therefore tell people from machines, and serve people first (R19).
-var personProtocols = []string{"http/1.1"}
+// personProtocols is the ALPN list for the TLS handshake. It lets an overloaded plane serve users first (R19).
+var personProtocols = []string{alpn.HTTP, alpn.User}

@@ -5,6 +5,9 @@ package alpn
 const (
 	// HTTP is the protocol that every connection carries.
 	HTTP = "http/1.1"
+	// User and Machine select the queue in which a handshake waits at a busy plane (R19).
+	User    = "fleet-user"
+	Machine = "fleet-machine"
 	// Depot asks the plane to hand the connection over to the depot on its host.
 	Depot = "fleet-depot"
 )

@@ -33,6 +33,9 @@ func Of(keyID []byte) string {
 	return prefix + hex.EncodeToString(keyID[:min(len(keyID), 4)])
 }
 
+// IsHint reports whether an application protocol is a hint.
+func IsHint(protocol string) bool { return strings.HasPrefix(protocol, prefix) }
+
 // OfRoots returns the hints of a client that trusts these roots.
 func OfRoots(rootsPEM string) (hints []string) {
 	for block, rest := pem.Decode([]byte(rootsPEM)); block != nil && len(hints) < maxHints; block, rest = pem.Decode(rest) {
