@@ -314,8 +314,8 @@ func (f *Facts) unhealthyIn(r planner.Summary, in planner.MachineSummary, m subj
 func lacksEntry(m planner.MachineSummary) bool { return m.Remedy == planner.RemedyEach }
 
 func (f *Facts) keptFromDepot(m subject) []remedy.Step {
-	return []remedy.Step{remedy.Fix("allow connections to the depot's host and port").By("the administrator of " + m.arg + "'s proxy"),
-		remedy.Fix("after that, any order that produces output clears the warning", "run", m.arg, "--", "echo", "ok").By(m.who)}
+	return []remedy.Step{remedy.Fix("if the depot is running, allow its host and port in the firewall or proxy").By("the administrator of " + m.arg + "'s network"),
+		remedy.Fix("after that, to clear the warning immediately", "run", m.arg, "--", "echo", "ok").By(m.who)}
 }
 
 func (f *Facts) stuck(m subject) []remedy.Step {
