@@ -134,7 +134,7 @@ func noteNextSteps(c *command.Call, result *setup.Result, inviteFile string) {
 	if result.RecoveryKey != "" {
 		c.Notef("Move %s off this host, into a password manager. Backups cannot be decrypted without it.", result.RecoveryKey)
 	}
-	c.Notef("Copy the backup to another computer every day: scp %s new.backup && mv new.backup latest.backup", result.LatestBackup)
+	c.Notef("Copy the backup to another computer every day: scp %s new.backup && mv new.backup latest.backup", command.Quote(result.LatestBackup))
 	if result.Invited {
 		c.Notef("Copy the invitation to your workstation, then run: fleet login --invite-file %s", command.Quote(filepath.Base(inviteFile)))
 	}

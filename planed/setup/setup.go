@@ -129,7 +129,7 @@ func (s *server) result(ctx context.Context) *Result {
 	if exists(s.RecoveryKey) {
 		result.RecoveryKey = s.RecoveryKey
 	}
-	result.LatestBackup = hostOf(s.want.plane) + ":" + filepath.Join(BackupDir, backup.Latest)
+	result.LatestBackup = net.JoinHostPort(hostOf(s.want.plane), filepath.Join(BackupDir, backup.Latest)) // scp also needs brackets around IPv6
 	return result
 }
 
