@@ -3,9 +3,11 @@ package install
 import (
 	"cmp"
 	"context"
+	"os/signal"
 	"path/filepath"
 	"slices"
 	"strings"
+	"syscall"
 
 	"fleet.example/fleet/core/cli/people"
 	"fleet.example/fleet/core/cli/support/installenv"
@@ -110,6 +112,11 @@ type setup struct {
 }
 
 func (opts *setupOptions) run(ctx context.Context, e *installenv.Env, c *factory.Call) error {
+	if !signal.Ignored(syscall.SIGHUP) { // nohup must keep working
+		var stop func()
+		ctx, stop = signal.NotifyContext(ctx, syscall.SIGHUP)
+		defer stop()
+	}
 	err := opts.setUp(ctx, e, c)
 	if err != nil && ctx.Err() != nil { // the error and its hint would blame the host or the network
 		return fault.New(fault.Interrupted, fault.CodeCanceled, "interrupted").WithHint("to continue, run: %s", c.Again())
