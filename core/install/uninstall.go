@@ -65,6 +65,9 @@ func (op *uninstaller) removeAll(ctx context.Context) error {
 		return err
 	}
 	if err := op.progress.Step(ctx, "delete", op.deleteRecord); err != nil {
+		if ctx.Err() != nil {
+			err = steps.AddHint(err, "to continue, run the same command again")
+		}
 		return steps.AddHint(err, "the service is already removed; to restore it, run: "+op.inst.InstallCommand())
 	}
 	if err := op.env.settleKeys(ctx, op.progress, op.inst.Remote, op.inst.Facts.Home, op.link.UninstallAtHost()); err != nil {

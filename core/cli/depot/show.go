@@ -74,6 +74,7 @@ func (doc *depotDoc) addUsage(ctx context.Context, c *factory.Call) error {
 		return err
 	}
 	defer d.Close()
+	c.Factory.SkipLoginOffer()
 	if finder, err := batchcmd.OpenFinder(c); err == nil { // a depot can be shown without a login
 		ownErr := finder.FreeFiles(ctx, d, "")
 		teamErr := finder.FreeTeamFiles(ctx, d)

@@ -106,6 +106,9 @@ func (r outputReader) onMachine(ctx context.Context, c *factory.Call, ref batch.
 		return err
 	}
 	ref.Machine = m.ID
+	if m.Link != nil { // SSH is enough
+		c.Factory.SkipLoginOffer()
+	}
 	var o wire.OrderRecord
 	finder, planeErr := batchcmd.OpenFinder(c)
 	if planeErr == nil {

@@ -126,6 +126,9 @@ func runRemove(ctx context.Context, e *installenv.Env, c *factory.Call, opts *re
 	if _, leaving, _ := opts.NextList(p.Team(), time.Now()); len(leaving) > 0 && !opts.Distrust {
 		releasecmd.RecordVerdicts(ctx, c, opts.Sync.OrOrder.SignKey, leaving...)
 	}
+	if err := ctx.Err(); err != nil { // RecordVerdicts only warns, even of an interrupt
+		return err
+	}
 	agree := func() error { return c.Agree(ctx, opts.yes, "Sign this (yes/no)? ") }
 	if err := opts.RemoveFromList(ctx, session, agree); err != nil {
 		return opts.explainRefusedSince(err)
