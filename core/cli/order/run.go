@@ -150,7 +150,7 @@ func (opts *runOptions) run(ctx context.Context, c *factory.Call, via reach.Reac
 	}
 	request.About = &wire.BatchAbout{Kind: wire.KindRun, Selector: selection.Selector(), All: selection.All()}
 	if twin := client.RunningTwin(ctx, request); twin != "" {
-		if submit, err := offerToFollow(ctx, c, twin, opts.yes); !submit {
+		if submit, err := opts.offerToFollow(ctx, c, client, twin); !submit {
 			return err
 		}
 	}

@@ -3,6 +3,7 @@ package order
 import (
 	"context"
 
+	"fleet.example/fleet/core/cli/support/batchcmd"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/invocation/factory"
@@ -10,9 +11,9 @@ import (
 
 // offerToFollow warns that an identical batch is unfinished. For a typed command, it then offers to follow that batch. It
 // reports whether the caller should submit the new batch anyway.
-func offerToFollow(ctx context.Context, c *factory.Call, twin string, yes bool) (submit bool, err error) {
+func (opts *runOptions) offerToFollow(ctx context.Context, c *factory.Call, client *batchcmd.Client, twin string) (submit bool, err error) {
 	c.Notef("fleet: warning: batch %s has the same command and is not finished; a second batch would be paced separately", twin)
-	if yes || c.NoInput() || c.WantsJSON() {
+	if opts.yes || c.NoInput() || c.WantsJSON() {
 		return true, nil
 	}
 	terminal := command.TerminalOfTypedCommand()
@@ -26,6 +27,13 @@ func offerToFollow(ctx context.Context, c *factory.Call, twin string, yes bool) 
 	}
 	if !follow {
 		return false, fault.New(fault.Refused, "not_confirmed", "nothing was submitted").WithHint("to start a second batch anyway, add --yes")
+	}
+	if len(opts.fetch) > 0 {
+		defer noteFetch(ctx, c.Call, client, twin)
+	}
+	if opts.detach || (opts.submitOnly && !opts.wait) {
+		_, err := c.Stdout.Println(twin)
+		return false, err
 	}
 	wait := waitOptions{order: twin}
 	return false, wait.run(ctx, c)

@@ -52,7 +52,19 @@ func (j *Job) repeats(s *Submission) bool {
 			return false
 		}
 	}
-	return bytes.Equal(typedPart(j.Work), typedPart(s.Work)) && j.Values.Match(s) == nil
+	return bytes.Equal(typedPart(j.Work), typedPart(s.Work)) && j.Values.Match(s) == nil && j.hasFilesOf(s)
+}
+
+// hasFilesOf reports whether the job's files are known to be unchanged. No record covers the content of per-machine files.
+func (j *Job) hasFilesOf(s *Submission) bool {
+	if j.Work.Each != "" {
+		return false
+	}
+	if j.Files.Empty() {
+		return true
+	}
+	digest, err := FilesDigest(j.Files)
+	return err == nil && digest == s.Work.FilesSHA256
 }
 
 // typedPart encodes work without the fields that fleet sets or adjusts while submitting it.

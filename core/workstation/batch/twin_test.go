@@ -1,6 +1,7 @@
 package batch
 
 import (
+	"os"
 	"testing"
 
 	"fleet.example/fleet/core/protocol/wire"
@@ -9,6 +10,13 @@ import (
 )
 
 func TestJobRepeatsOnlyTheSameCommand(t *testing.T) {
+	build := func(content string) LocalFiles {
+		path := t.TempDir() + "/app"
+		if err := os.WriteFile(path, []byte(content), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		return ChooseFiles(path)
+	}
 	for name, c := range map[string]struct {
 		change func(*Job)
 		want   bool
@@ -18,11 +26,13 @@ func TestJobRepeatsOnlyTheSameCommand(t *testing.T) {
 		"another machine":  {func(j *Job) { j.Machines[0].ID = "web" }, false},
 		"a changed script": {func(j *Job) { j.Work.Script = []byte("false") }, false},
 		"another window":   {func(j *Job) { j.Work.Window = "02:00-04:00" }, false},
+		"a new build":      {func(j *Job) { j.Attach(build("v2")) }, false},
 		"a variable":       {func(j *Job) { j.Values.Env = map[string]wire.Exact{"V": "2"} }, false},
 	} {
 		job := Job{Work: orderspec.Work{Script: []byte("true")}, Machines: []lookup.Machine{{ID: "db1"}, {ID: "db2"}, {ID: "db3"}}}
+		job.Attach(build("v1"))
 		earlier := Submission{Work: job.Work, Machines: []string{"db1", "db2"}, Missed: []wire.MachinePlace{{ID: "db3"}}}
-		earlier.Work.FilesSHA256 = "known only after the upload"
+		earlier.Work.FilesSHA256, _ = FilesDigest(job.Files)
 		c.change(&job)
 		if got := job.repeats(&earlier); got != c.want {
 			t.Errorf("%s: got %t, want %t", name, got, c.want)
