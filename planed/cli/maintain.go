@@ -296,7 +296,7 @@ func printLosses(r *restore.Report, line func(subject, format string, args ...an
 		line("root", "the machines do not trust the root in the data directory; install each of them again")
 	}
 	if r.Orders > 0 {
-		line("cancelled", "%d orders, because they may have run since the backup was made; fleet lists them for retry or dismissal", r.Orders)
+		line("cancelled", "%d orders, because they may have run since the backup was made; run fleet to see what is left to do", r.Orders)
 	}
 	if p := r.Replayed; p == nil {
 		line("replayed", "nothing, so machines and tokens that were deleted after the backup work again, and users who were locked after it are unlocked")

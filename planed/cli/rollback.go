@@ -66,6 +66,8 @@ func printRecovered(out *command.Text, r *restore.Report) error {
 	if r.Replayed != nil && r.Replayed.Until.Seq < r.LostEntry {
 		line("incomplete", "the log ends before entry %d; run this command again with --replay-audit and a complete copy, or repeat any later removals, locks and rotations", r.LostEntry)
 	}
-	line("next", "users must log in again and run fleet audit verify --reset once")
+	if !r.ReplayOnly {
+		line("next", "users must log in again and run fleet audit verify --reset once")
+	}
 	return flush()
 }

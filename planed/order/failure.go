@@ -15,8 +15,14 @@ import (
 func (o *Order) WentWrong(now time.Time) bool {
 	stopped := o.Code == wire.OrderStopped || o.Code == wire.OrderKilled ||
 		(o.Terms.Stop == wire.StopAccepted && (o.Code == wire.OrderUndone || o.Code == wire.OrderUnverified))
-	mustRepeat := o.Voided() && !o.Terms.Relay && o.Terms.Release == nil // a sync repeats the orders of a release
-	return o.LacksFiles || mustRepeat || (o.Failed(now) && !stopped)
+	return o.LacksFiles || (o.Voided() && o.Terms.NeedsDecision) || (o.Failed(now) && !stopped)
+}
+
+// Void ends the order for a restore, or for the recovery from a rollback.
+func (o *Order) Void(actor string, now time.Time) []audit.Event {
+	o.Terms.NeedsDecision = !o.Terms.Relay && o.Terms.Release == nil // a sync repeats the orders of a release
+	o.Terms.Machine = o.Machine                                      // as in Dismiss
+	return o.End(wire.OrderPlaneRestored, actor, now)
 }
 
 // Voided reports whether a restore, or the recovery from a rollback, has cancelled the order. Only a user knows whether it

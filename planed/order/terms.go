@@ -76,6 +76,9 @@ type Terms struct {
 	Downloaded wire.OrderDownload `json:"downloaded,omitzero"` // likewise
 	Cause      string             `json:"cause,omitempty"`     // likewise
 
+	// NeedsDecision means that a user must retry or dismiss the order if it is Voided. An older planed does not set it, so
+	// an upgrade raises no alarm about an earlier restore.
+	NeedsDecision bool `json:"needs_decision,omitempty"`
 	// Resolved means that a user has dismissed the failure, or that a later order has succeeded in its place. An older
 	// planed drops it if it rewrites the record, and the failure then needs attention again.
 	Resolved bool `json:"resolved,omitempty"`

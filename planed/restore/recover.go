@@ -85,7 +85,7 @@ func replayRest(ctx context.Context, st store.Store, from Recovery, timeline sto
 	if last.Seq <= timeline.Replayed.Seq {
 		return nil, fault.New(fault.Refused, wire.CodeConflict, "the plane has no unresolved rollback, and has already replayed up to entry %d", timeline.Replayed.Seq)
 	}
-	report := &Report{Schema: Schema, LostEntry: last.Seq}
+	report := &Report{Schema: Schema, LostEntry: last.Seq, ReplayOnly: true}
 	return report, replayInPlace(ctx, st, lost, done, report, now)
 }
 

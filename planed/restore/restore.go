@@ -82,6 +82,8 @@ type Report struct {
 	Database string `json:"database,omitempty"`
 	// LostEntry is set by Recover: the lost part of the audit log reached at least this entry.
 	LostEntry uint64 `json:"lost_entry,omitempty"`
+	// ReplayOnly is set by Recover if the rollback was already resolved, so that it has invalidated nothing.
+	ReplayOnly bool `json:"replay_only,omitempty"`
 }
 
 func (r *Report) setVoided(v store.Voided) {

@@ -140,7 +140,7 @@ func waitingOfLocked(t Reader) func(order.Entry) bool {
 // the backup. It returns how many it ended.
 func (s *Ledger) VoidOrders(ctx context.Context, actor string, now time.Time) (int, error) {
 	return s.endMany(ctx, fixed(func(order.Entry) bool { return true }),
-		func(o *order.Order) []audit.Event { return o.End(wire.OrderPlaneRestored, actor, now) })
+		func(o *order.Order) []audit.Event { return o.Void(actor, now) })
 }
 
 // dropOrders deletes the records of orders that ended long ago. It keeps those that have published the latest version of a

@@ -71,7 +71,7 @@ func (s *Ledger) ResolveRollback(ctx context.Context, epoch int64, actor string,
 		return store.Voided{}, err
 	}
 	isHeld := func(e order.Entry) bool { return e.HeldByRollback(before.Rollback.LastOrder) }
-	orders, err := s.endMany(ctx, fixed(isHeld), func(o *order.Order) []audit.Event { return o.End(wire.OrderPlaneRestored, actor, now) })
+	orders, err := s.endMany(ctx, fixed(isHeld), func(o *order.Order) []audit.Event { return o.Void(actor, now) })
 	if err != nil {
 		return store.Voided{}, err
 	}
