@@ -147,7 +147,9 @@ func (n *Notifier) queueGroup(ctx context.Context, why cause, g *group, now time
 		machines.CutOff = len(present) == 0
 	}
 	var all []wire.MachinePlace
+	var ids []string
 	for _, c := range g.ripe {
+		ids = append(ids, c.machine)
 		all = append(all, wire.MachinePlace{Name: n.waiting[c].name, ID: c.machine})
 		n.markReported(c)
 	}
@@ -158,7 +160,7 @@ func (n *Notifier) queueGroup(ctx context.Context, why cause, g *group, now time
 	if machines.CutOff {
 		summary = fmt.Sprintf("%d machines are absent and none is present: the plane seems to be cut off from the network", len(all))
 	}
-	n.enqueue(queued{Event: event, At: g.since, Summary: summary, Group: machines})
+	n.enqueue(queued{Event: event, At: g.since, Summary: summary, Group: machines, Machines: ids, Topic: why.kind.topic()})
 	n.startQuiet(why, now)
 	return nil
 }

@@ -201,8 +201,8 @@ func TestExistingProgramGetsEachMachineAndBacksOffAsAWhole(t *testing.T) {
 		p.spread(unhealthy, 0, p.kiosks(200))
 		p.expect(13 * time.Minute)
 		p.locked(func() {
-			if p.attempts > 8 {
-				t.Errorf("%d attempts in 13 minutes, want at most 8", p.attempts)
+			if p.attempts > 11 { // two at first, and one after each pause
+				t.Errorf("%d attempts in 13 minutes, want at most 11", p.attempts)
 			}
 			p.offline = false
 		})

@@ -5,6 +5,7 @@ import (
 	"context"
 	"maps"
 	"math"
+	"slices"
 	"strings"
 	"time"
 
@@ -28,6 +29,14 @@ const (
 	// furtherCheck is never stored: see checks.go.
 	furtherCheck
 )
+
+// topic returns message.topic for one kind of trouble.
+func (t trouble) topic() trouble {
+	if t == furtherCheck {
+		return unhealthy
+	}
+	return t
+}
 
 // kinds maps each kind of trouble to the selection that finds the affected machines. Notifier.stuck has the rest.
 var kinds = map[trouble]store.Selection{
@@ -119,41 +128,41 @@ func (n *Notifier) reportMachines(ctx context.Context) error {
 			delete(groups, why)
 		}
 	}
-	started := time.Now()
-	n.sendOutbox(ctx)
+	var singles []message
 	for why, g := range groups {
 		for _, c := range g.ripe {
-			if ctx.Err() != nil || time.Since(started) > roundLimit || n.destination.isPaused() {
-				return nil
-			}
-			if err := n.reportOne(ctx, c, why, now); err != nil {
-				return err
+			if s := n.waiting[c]; s != nil {
+				send := func() (bool, error) { return n.reportOne(ctx, c, why, now) }
+				singles = append(singles, message{scheduled: s, subjects: []string{c.machine}, topic: c.kind.topic(), send: send})
 			}
 		}
 	}
-	return nil
+	// Events that became ripe together must have the same order in each round.
+	slices.SortFunc(singles, func(a, b message) int { return cmp.Compare(a.topic, b.topic) })
+	return n.sendWithOutbox(ctx, singles)
 }
 
-// reportOne sends the notification about a condition of one machine, if it is due.
-func (n *Notifier) reportOne(ctx context.Context, c condition, why cause, now time.Time) error {
+// reportOne sends the notification about a condition of one machine, if it still applies.
+func (n *Notifier) reportOne(ctx context.Context, c condition, why cause, now time.Time) (done bool, _ error) {
 	s := n.waiting[c]
-	if s == nil || now.Before(s.due) {
-		return nil
+	if s == nil {
+		return true, nil
 	}
 	// Judge it again, because it may have waited for a group or for another attempt.
 	if err := n.ripen(ctx, c, s, now); err != nil || s.ripe.IsZero() {
-		return err
+		return true, err
 	}
 	doc, err := n.about(ctx, c.machine, s)
 	if doc == nil {
-		return err
+		return true, err
 	}
 	describe(doc, cause{why.kind, why.begins, s.detail})
-	if n.attempt(ctx, doc, s) {
-		n.markReported(c)
-		n.startQuiet(why, now)
+	if !n.attempt(ctx, doc, s) {
+		return false, nil
 	}
-	return nil
+	n.markReported(c)
+	n.startQuiet(why, now)
+	return true, nil
 }
 
 // begins reports whether a waiting condition has begun. If not, it has ended.

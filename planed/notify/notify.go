@@ -10,10 +10,9 @@
 //   - A flapping machine is reported once, because a condition is considered over only after it has been clear
 //     for a while (see Notifier.settling). A machine has returned only if it still checks in after that.
 //   - Machines with the same cause are one event (see groups.go).
-//   - A failing program slows down all events together (see destination).
-//   - An event counts as reported only after the program has succeeded, or has failed maxAttempts
-//     times. The file is written at the end of a round. A crash can therefore repeat the events of
-//     one round, but it loses none.
+//   - Messages about one machine keep their order (see send.go), and all share one retry timer (see retry.go).
+//   - An event counts as reported only after the program has succeeded, or has rejected it for eleven hours. The
+//     file is written at the end of a round. A crash can therefore repeat the events of one round, but it loses none.
 //   - Among several replicas, only the leader sends (see Duty). It saves its state in the store instead of
 //     the file, and the next leader continues from there.
 //
@@ -98,7 +97,8 @@ type Notifier struct {
 	batches      map[batchName]*failedBatch // the batches that were read in this round
 	unchecked    []string                   // the machines that reportChecks looks at next
 	quiet        map[cause]quiet
-	destination  destination
+	retry        retryTimer
+	held         map[string]hold // by subject, in this round
 	outage       outage
 	sessionsDue  map[string]*scheduled // when reportSessions may send again, by machine ID
 }
@@ -106,22 +106,17 @@ type Notifier struct {
 // scheduled is an event that waits to be sent.
 type scheduled struct {
 	noticed, due time.Time
-	failures     int
+	ripe         time.Time // when it was found worth reporting; this orders the messages
+	delivery
 	// The remaining fields are for a condition.
-	ripe   time.Time   // when it was found worth reporting
 	name   string      // of the machine
 	detail string      // see cause
 	checks knownChecks // the failing checks that the event reports
 }
 
-const (
-	// maxAttempts limits the attempts to send one event. The pause doubles after each failure, so with the
-	// default policy the attempts span about eleven hours.
-	maxAttempts = 12
-	// roundLimit is the time budget for sending notifications in one polling round. Machine events and order
-	// events have separate budgets. A notification in progress is allowed to finish.
-	roundLimit = 10 * time.Second
-)
+// roundLimit is the time budget for sending notifications in one polling round. Machine events and order
+// events have separate budgets. A notification in progress is allowed to finish.
+const roundLimit = 10 * time.Second
 
 // asOwner lets the notifier see all orders.
 var asOwner = machine.By{Owner: true}
@@ -146,6 +141,8 @@ func (n *Notifier) Run(ctx context.Context) {
 			return
 		case <-rounds.C:
 		}
+		n.retry.beginRound()
+		n.held = map[string]hold{}
 		if n.reportOutage(ctx) || !n.onDuty(ctx) {
 			continue
 		}

@@ -33,7 +33,9 @@ type plane struct {
 	orders     []*order.Order // each has one audit entry
 	batch      wire.Batch     // the batch of those orders that have one
 	refuse     string         // sending fails for this machine
+	rejects    []string       // and for these events
 	sent       []string
+	accepted   []*wire.Notification
 	own        machine.OwnInterval  // of every machine
 	last       map[string]time.Time // the last check of each machine that has stopped checking
 	labels     map[string]map[string]string
@@ -108,9 +110,10 @@ func (p *plane) send(_ context.Context, doc *wire.Notification) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.attempts++
-	if p.offline || p.refuse != "" && doc.Machine.ID == p.refuse {
+	if p.offline || slices.Contains(p.rejects, doc.Event) || (p.refuse != "" && doc.Machine.ID == p.refuse) {
 		return errors.New("the mail server is down")
 	}
+	p.accepted = append(p.accepted, doc)
 	p.sent = append(p.sent, doc.Summary)
 	return nil
 }
@@ -252,7 +255,9 @@ func TestFailedEventIsRetriedAndDelaysNoOther(t *testing.T) {
 		p.expect(time.Hour)
 		p.locked(func() { p.refuse = "db" })
 		p.set("db", 0)
-		p.expect(12*time.Hour, "web is absent")
+		p.expect(time.Hour, "web is absent")
+		p.set("web", 0)
+		p.expect(11*time.Hour, "web has returned")
 		p.locked(func() { p.refuse = "" })
 		p.expect(24 * time.Hour) // the notification of db's return was dropped after too many failed attempts
 	})

@@ -56,13 +56,17 @@ func (n *Notifier) reportOrders(ctx context.Context) error {
 	now := time.Now()
 	n.batches = map[batchName]*failedBatch{}
 	for i := 0; i < len(n.state.Orders) && ctx.Err() == nil && time.Since(now) <= roundLimit; {
-		done, err := n.reportOrder(ctx, &n.state.Orders[i], now)
+		e := &n.state.Orders[i]
+		done, err := n.reportOrder(ctx, e, now)
 		switch {
 		case err != nil:
 			return err
 		case done:
 			n.state.Orders, n.changed = slices.Delete(n.state.Orders, i, i+1), true
 		default:
+			if e.failures > 0 {
+				n.holdBehind(message{scheduled: &e.scheduled, subjects: []string{e.Machine}})
+			}
 			i++
 		}
 	}
@@ -71,7 +75,7 @@ func (n *Notifier) reportOrders(ctx context.Context) error {
 
 // reportOrder sends a notification if the order has failed, and no other order stands for its batch.
 func (n *Notifier) reportOrder(ctx context.Context, e *endedOrder, now time.Time) (done bool, err error) {
-	if now.Before(e.due) || n.destination.isPaused() {
+	if n.isHeld([]string{e.Machine}, 0) || !n.retry.allows(&e.delivery) {
 		return false, nil
 	}
 	found, _, err := n.Store.Orders(ctx, store.OrderFilter{Machine: e.Machine, ID: e.ID, Failed: true, OrLacksFiles: true, Limit: 1, Now: now}, asOwner)

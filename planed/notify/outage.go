@@ -42,7 +42,7 @@ func (n *Notifier) reportOutage(ctx context.Context) (isDown bool) {
 	if !isDown {
 		doc.Event, doc.Summary = wire.NotifyResolved, "resolved: "+doc.Summary
 	}
-	if !now.Before(o.change.due) && n.send(ctx, doc, o.change) {
+	if !now.Before(o.change.due) && n.retry.allows(&o.change.delivery) && n.send(ctx, doc, o.change) {
 		o.reported = isDown
 		o.change = nil
 	}

@@ -18,7 +18,11 @@ type queued struct {
 	Expiry  *wire.Expiry       `json:"expiry,omitempty"`
 	Batch   *wire.Batch        `json:"batch,omitempty"`
 	Kind    string             `json:"kind,omitempty"`
+	// Machines has the IDs of the whole group, and Topic their trouble. Released planes save neither.
+	Machines []string `json:"machines,omitempty"`
+	Topic    trouble  `json:"topic,omitempty"`
 	scheduled
+	done bool
 }
 
 const (
@@ -29,26 +33,57 @@ const (
 )
 
 func (n *Notifier) enqueue(event queued) {
+	event.ripe = time.Now()
 	n.state.Outbox = append(n.state.Outbox, event)
 	n.changed = true
 }
 
-// sendOutbox sends the queued events. It keeps their order, so that a return is not reported before the absence.
-func (n *Notifier) sendOutbox(ctx context.Context) {
-	started := time.Now()
-	for len(n.state.Outbox) > 0 && ctx.Err() == nil && time.Since(started) <= roundLimit {
-		q := &n.state.Outbox[0]
-		doc := &wire.Notification{Schema: wire.SchemaNotification, Event: q.Event, At: wire.Time{Time: q.At}, Plane: n.URL(),
-			Summary: q.Summary, Group: q.Group, Expiry: q.Expiry, Batch: q.Batch, Kind: q.Kind}
-		if started.Before(q.due) || !n.attempt(ctx, doc, &q.scheduled) {
-			return
+// concerns returns the subjects and the topic of the event's message.
+func (q *queued) concerns() (subjects []string, topic trouble) {
+	switch {
+	case q.Machines != nil:
+		return q.Machines, q.Topic
+	case q.Group != nil:
+		for _, m := range q.Group.First {
+			subjects = append(subjects, m.ID)
 		}
-		if q.Event == wire.NotifyProblem && q.failures >= maxAttempts { // a problem that lasts is queued again
-			maps.DeleteFunc(n.state.Problems, func(_, summary string) bool { return summary == q.Summary })
+		if len(subjects) < q.Group.Count {
+			subjects = append(subjects, everyMachine)
 		}
-		n.state.Outbox = n.state.Outbox[1:]
-		n.changed = true
+		return subjects, anyTrouble
+	case q.Kind != "":
+		return []string{q.Kind}, anyTrouble
 	}
+	return []string{q.Event}, 0
+}
+
+// sendWithOutbox sends the queued events and the events of single machines.
+func (n *Notifier) sendWithOutbox(ctx context.Context, singles []message) error {
+	var messages []message
+	for i := range n.state.Outbox {
+		q := &n.state.Outbox[i]
+		m := message{scheduled: &q.scheduled, send: func() (bool, error) { return n.sendQueued(ctx, q), nil }}
+		m.subjects, m.topic = q.concerns()
+		messages = append(messages, m)
+	}
+	err := n.sendInOrder(ctx, append(messages, singles...))
+	n.state.Outbox = slices.DeleteFunc(n.state.Outbox, func(q queued) bool { return q.done })
+	return err
+}
+
+func (n *Notifier) sendQueued(ctx context.Context, q *queued) (done bool) {
+	doc := &wire.Notification{Schema: wire.SchemaNotification, Event: q.Event, At: wire.Time{Time: q.At}, Plane: n.URL(),
+		Summary: q.Summary, Group: q.Group, Expiry: q.Expiry, Batch: q.Batch, Kind: q.Kind}
+	if !n.attempt(ctx, doc, &q.scheduled) {
+		return false
+	}
+	wasDropped := n.retry.failedInThisRound(&q.delivery)
+	if q.Event == wire.NotifyProblem && wasDropped { // a problem that lasts is queued again
+		maps.DeleteFunc(n.state.Problems, func(_, summary string) bool { return summary == q.Summary })
+	}
+	q.done = true
+	n.changed = true
+	return true
 }
 
 // reportExpiring queues one event when a certificate or token is about to expire, and one when a certificate has expired.

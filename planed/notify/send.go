@@ -2,36 +2,88 @@ package notify
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/redact"
 )
 
-// longestPause limits the pause of a failing destination, in rounds.
-const longestPause = 64
+// A message that is not sent holds back the later ones about the same machine. But if the receiver keeps rejecting it, that
+// must not silence the machine. So, right after the message has failed once more, those that cannot contradict it may pass.
 
-// destination backs off when the program fails for several different events in a row, so that a webhook that is down or
-// rate-limited gets one attempt for each pause, however many events wait. A single event that always fails delays no other.
-type destination struct {
-	failed *scheduled // the event of the last attempt, if that failed
-	pause  time.Duration
-	until  time.Time
+const (
+	// passAfter is how often a message must fail before others may pass it.
+	passAfter = 3
+	// everyMachine is the subject of a group whose machines are not all known.
+	everyMachine = "*"
+	// anyTrouble is the topic of a message that any other about its subject may contradict.
+	anyTrouble = ^trouble(0)
+)
+
+// message is an event that is ready to be sent.
+type message struct {
+	*scheduled
+	subjects []string // machine IDs, or the kind of a problem
+	topic    trouble  // two messages about a subject can contradict each other only if their topics overlap
+	// send returns true if the message no longer waits.
+	send func() (done bool, err error)
 }
 
-func (d *destination) isPaused() bool { return time.Now().Before(d.until) }
+// hold says which messages about a subject must wait for the rest of the round.
+type hold struct {
+	all    bool
+	topics trouble
+}
 
-func (d *destination) noteFailure(s *scheduled, round time.Duration) {
-	if d.failed != nil && d.failed != s {
-		d.pause = min(2*max(d.pause, round), longestPause*round)
-		d.until = time.Now().Add(d.pause)
+// sendInOrder sends messages, oldest first, for at most roundLimit.
+func (n *Notifier) sendInOrder(ctx context.Context, messages []message) error {
+	slices.SortStableFunc(messages, func(a, b message) int { return a.ripe.Compare(b.ripe) })
+	started := time.Now()
+	for _, m := range messages {
+		hasTime := ctx.Err() == nil && time.Since(started) <= roundLimit
+		if !n.isHeld(m.subjects, m.topic) && n.retry.allows(&m.delivery) && hasTime {
+			done, err := m.send()
+			if err != nil {
+				return err
+			}
+			if done {
+				continue
+			}
+		}
+		n.holdBehind(m)
 	}
-	d.failed = s
+	return nil
 }
 
-// attempt sends a notification if this replica is still the leader. If it returns false, the caller must try again at s.due.
+func (n *Notifier) isHeld(subjects []string, topic trouble) bool {
+	return n.held[everyMachine].all || slices.ContainsFunc(subjects, func(subject string) bool {
+		h := n.held[subject]
+		return h.all || h.topics&topic != 0
+	})
+}
+
+// holdBehind holds back the messages that must follow m.
+func (n *Notifier) holdBehind(m message) {
+	keepsFailing := m.failures >= passAfter && n.retry.failedInThisRound(&m.delivery)
+	if keepsFailing && m.isOld(n.Policy.MinGap()) {
+		return // it is kept only in case the receiver is down, which the next message shows
+	}
+	followsRejected := n.isHeld(m.subjects, anyTrouble) && !n.isHeld(m.subjects, 0)
+	isStuckToo := m.failures > 0 || n.isHeld(m.subjects, m.topic)
+	mayBePassed := keepsFailing || (followsRejected && isStuckToo)
+	for _, subject := range m.subjects {
+		h := n.held[subject]
+		h.all = h.all || !mayBePassed
+		h.topics |= m.topic
+		n.held[subject] = h
+	}
+}
+
+// attempt sends a notification if this replica is still the leader. If it returns false, the caller must try again in
+// each round.
 func (n *Notifier) attempt(ctx context.Context, doc *wire.Notification, s *scheduled) (done bool) {
-	if n.destination.isPaused() || (n.Duty != nil && n.Duty.Hold(ctx) != n.term) {
+	if !n.retry.allows(&s.delivery) || (n.Duty != nil && n.Duty.Hold(ctx) != n.term) {
 		return false
 	}
 	return n.send(ctx, doc, s)
@@ -41,18 +93,16 @@ func (n *Notifier) send(ctx context.Context, doc *wire.Notification, s *schedule
 	err := n.Send(ctx, doc)
 	if err == nil || ctx.Err() != nil {
 		n.failure.Store(nil)
-		n.destination = destination{}
+		n.retry.noteSuccess()
 		return err == nil
 	}
 	n.failure.Store(new(redact.Addresses(err.Error())))
-	n.destination.noteFailure(s, n.Policy.MinGap())
+	n.retry.noteFailure(&s.delivery, n.Policy.MinGap())
 	log := n.Log.With("event", doc.Event, "machine", doc.Machine.ID, "error", n.Failure())
-	if s.failures++; s.failures == maxAttempts {
+	if s.isDropped(n.Policy.MinGap()) {
 		log.Error("the notification program failed too often; dropping the event")
 		return true
 	}
-	pause := n.Policy.MinGap() << s.failures
-	s.due = time.Now().Add(pause)
-	log.Warn("the notification program failed", "retry_in", pause.String())
+	log.Warn("the notification program failed", "retry_in", time.Until(n.retry.until).Round(time.Second).String())
 	return false
 }
