@@ -118,6 +118,12 @@ func (op *installer) replaceServiceFiles(ctx context.Context) (replaced bool, er
 	if differ, err := s.FilesDiffer(ctx); err != nil || (!differ && !s.State.Unproven) {
 		return false, err
 	}
+	// Unlike an update, an install enables the service. Some managers cannot restart it until then.
+	if disabled, _ := s.Disabled(ctx); disabled {
+		if err := s.Manager.Enable(ctx, s.Host, s.Spec); err != nil && !errors.Is(err, sdk.ErrUnsupported) {
+			return false, err
+		}
+	}
 	outcome, err := inst.ApplyService(ctx, steps.ServiceRequest{Version: op.version}, "")
 	if err != nil {
 		return false, err

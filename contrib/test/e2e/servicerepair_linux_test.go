@@ -78,7 +78,7 @@ sed -i "s|\"written\": \[|\"unproven\": true, & {\"path\": \"$unit\", \"sha256\"
 				{"stopped by the service manager", stop},
 				{"unit removed", stop + "rm $unit; ctl daemon-reload"},
 				{"program removed", stop + "rm $data/current/agentd"},
-				{"interrupted change", stop + spoil + unproven},
+				{"interrupted change", "ctl disable --now $name; " + spoil + unproven},
 				{"bad edit", stop + spoil},
 			} {
 				w.onService(h, s, state.script)
@@ -96,6 +96,19 @@ sed -i "s|\"written\": \[|\"unproven\": true, & {\"path\": \"$unit\", \"sha256\"
 			w.fails(9, "stopped", "update", "box")
 			w.followHints("stopped by a user", "exec", "box", "--", "true")
 
+			t.Log("an update neither starts nor enables a disabled service")
+			w.onService(h, s, "ctl disable --now $name; mv $unit $unit.saved; ctl mask $name")
+			w.fails(9, "masked", "update", "box")
+			w.onService(h, s, "mv $unit.saved $unit; ctl daemon-reload")
+			w.fails(9, "stopped and disabled", "update", "box")
+			w.fails(9, "stopped and disabled", "rollback", "box")
+			w.onService(h, s, "test $(ctl is-active $name) = inactive")
+			w.followHints("disabled", "update", "box")
+			w.onService(h, s, "echo '# edited' >>$unit")
+			w.must("fleet", "update", "box", "--overwrite-service-files")
+			const isDisabled = "test $(ctl is-enabled $name) = disabled"
+			w.onService(h, s, "test $(grep -c '^# edited' $unit) = 0; "+isDisabled)
+
 			t.Log("an overwrite that fails restores the edit, and its mode")
 			w.onService(h, s, `mkdir -p $unit.d; printf '[Service]\nExecStartPre=/bin/sh -c "printenv PROXY || { echo no proxy; sleep 1; false; }"\n' >$unit.d/site.conf
 sed -i 's|^Type=notify|&\nEnvironment=PROXY=secret|' $unit; chmod 600 $unit; ctl daemon-reload`)
@@ -103,7 +116,7 @@ sed -i 's|^Type=notify|&\nEnvironment=PROXY=secret|' $unit; chmod 600 $unit; ctl
 			if !strings.Contains(r.err, "no proxy") {
 				t.Errorf("want the error of the failed command, got %s", r)
 			}
-			w.onService(h, s, "grep PROXY=secret $unit; test $(stat -c %a $unit) = 600")
+			w.onService(h, s, "grep PROXY=secret $unit; test $(stat -c %a $unit) = 600; "+isDisabled)
 			w.must("fleet", "exec", "box", "--", "true")
 		})
 	}

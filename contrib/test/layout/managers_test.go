@@ -25,6 +25,7 @@ var mayNameManager = map[string]string{
 	"agentd/hostshutdown/reboot.go":       "reboots in spite of an inhibitor",
 	"agentd/hostshutdown/hostshutdown.go": "asks whether the machine shuts down",
 	"core/cli/clitest/samples.go":         "sample data",
+	"core/install/osservice/boot.go":      "released installs lack the marker that other managers need",
 	"core/install/osservice/name.go":      "finds the units of older versions",
 	"core/plugin/localhost/localhost.go":  "names process 1",
 	"planed/setup/host.go":                "starts the units of the package fleet-plane, which exist only for systemd",

@@ -63,9 +63,9 @@ The update includes the probes and service managers that you added with fleet pl
 which case your key signs the artifact. If the machine has a plugin that is missing or older on
 your workstation, fleet refuses to update it unless you name that plugin in a flag.
 
-Over SSH, an update also repairs an agent that is down, unless a user stopped it. Service files
-that you edited stay as they are, unless you pass --overwrite-service-files. If the agent cannot
-check in without your edits, fleet restores them.
+Over SSH, an update also repairs an agent that is down, unless a user stopped or disabled it.
+Service files that you edited stay as they are, unless you pass --overwrite-service-files. If the
+agent cannot check in without your edits, fleet restores them.
 
 --dry-run shows each machine's current and target version. If the update would downgrade a
 machine, fleet prints a warning and, on a terminal, asks for confirmation.

@@ -239,6 +239,7 @@ func (s *Service) Register(ctx context.Context, version string, before *wire.Ser
 			return r, err
 		}
 	}
+	s.NoteBootSupport(ctx)
 	if s.Spec.Scope == sdk.ScopeUser {
 		s.linger(ctx, &r)
 	}

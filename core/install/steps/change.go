@@ -26,6 +26,14 @@ const (
 	stepFirstCheck = "first-check"
 )
 
+// checkMayChange returns an error if an update or rollback must leave the machine alone.
+func (inst *Installation) checkMayChange(ctx context.Context, agentDown bool) error {
+	if agentDown {
+		return inst.refuseDisabled(ctx)
+	}
+	return inst.refuseLostChange(ctx)
+}
+
 // restart runs the steps "restart" and "first-check". If agentd answers, become() restarts it as the other version.
 func (c VersionChange) restart(ctx context.Context, become func(context.Context) error) error {
 	begin := c.Inst.justNow()

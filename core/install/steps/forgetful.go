@@ -28,12 +28,8 @@ func (inst *Installation) DiskWarning(ctx context.Context) string {
 	return fmt.Sprintf("; warning: this installation will be lost at the next reboot: %s; %s", b.Detail, volatile.Remedy(inst.Dirs.Data))
 }
 
-// refuseLostChange returns an error if the next boot would bring the present version back. An agent that is down
-// is repaired in any case.
-func (inst *Installation) refuseLostChange(ctx context.Context, agentDown bool) error {
-	if agentDown {
-		return nil
-	}
+// refuseLostChange returns an error if the next boot would bring the present version back.
+func (inst *Installation) refuseLostChange(ctx context.Context) error {
 	b := inst.diskForgets(ctx)
 	if b == nil {
 		return nil

@@ -29,7 +29,7 @@ func EndTrial(ctx context.Context, change VersionChange) error {
 // ReturnToPrevious verifies the version marked "previous" and switches to it. It returns the version's content hash.
 func ReturnToPrevious(ctx context.Context, change VersionChange) (id string, err error) {
 	inst := change.Inst
-	if err := inst.refuseLostChange(ctx, change.AgentDown); err != nil {
+	if err := inst.checkMayChange(ctx, change.AgentDown); err != nil {
 		return "", err
 	}
 	var previous wire.InstallArtifact

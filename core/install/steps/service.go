@@ -250,7 +250,7 @@ func (inst *Installation) SuggestOverwrite(ctx context.Context, p *Progress, fai
 
 // undoInterruptedChange removes the recovery service that an interrupted step may have left.
 func (inst *Installation) undoInterruptedChange(ctx context.Context) error {
-	if _, err := inst.Remote.Stat(ctx, path.Join(inst.Dirs.Data, servicestate.JournalFile)); err != nil {
+	if !inst.hasJournal(ctx) {
 		return nil
 	}
 	_, err := inst.runServiceStep(ctx, inst.Found.Current+" "+inst.Found.previous, "recover")

@@ -27,6 +27,7 @@ func (c *serviceChange) run(ctx context.Context) (ServiceOutcome, error) {
 	if err := c.compare(ctx); err != nil {
 		return ServiceOutcome{}, err
 	}
+	c.noteBootSupport(ctx)
 	if !c.differs {
 		if err := c.inst.writeServiceState(ctx, applied); err != nil { // for example, on a full disk
 			c.inst.env.Verbosef("%v", err)
@@ -52,7 +53,9 @@ func (c *serviceChange) run(ctx context.Context) (ServiceOutcome, error) {
 		if err := c.secureOldFiles(ctx); err != nil {
 			return ServiceOutcome{}, err
 		}
-	} else {
+	}
+	c.keepDisabled(ctx)
+	if !c.remote {
 		if j, err = c.startRecovery(ctx); err != nil {
 			return ServiceOutcome{}, err
 		}
@@ -151,7 +154,7 @@ func (c *serviceChange) try(ctx context.Context, applied servicestate.State) err
 	if err := c.place(ctx, c.next, c.old); err != nil {
 		return err
 	}
-	if err := c.activate(ctx, s); err != nil {
+	if err := c.activate(ctx, s, c.next); err != nil {
 		return err
 	}
 	if err := c.inst.awaitRestart(ctx, before); err != nil {
@@ -183,7 +186,7 @@ func (c *serviceChange) restore(ctx context.Context) error {
 	s, err := c.open(ctx, c.old)
 	if err == nil {
 		defer c.inst.env.CloseManager(s.Manager)
-		err = c.activate(ctx, s)
+		err = c.activate(ctx, s, c.old)
 	}
 	if err == nil {
 		err = c.inst.awaitRestart(ctx, before)
@@ -262,13 +265,15 @@ func (c *serviceChange) place(ctx context.Context, l, replaced layout) error {
 	return c.removeFiles(ctx, dropped)
 }
 
-// activate makes the service manager use the files on the disk, now and at boot.
-func (c *serviceChange) activate(ctx context.Context, s *osservice.Service) error {
+// activate makes the service manager use the files on the disk, now and, unless l is disabled, at boot.
+func (c *serviceChange) activate(ctx context.Context, s *osservice.Service, l layout) error {
 	if err := s.Manager.Reload(ctx, s.Host, s.Spec); err != nil {
 		return err
 	}
-	if err := s.Manager.Enable(ctx, s.Host, s.Spec); err != nil && !errors.Is(err, sdk.ErrUnsupported) {
-		return err
+	if !l.Disabled {
+		if err := s.Manager.Enable(ctx, s.Host, s.Spec); err != nil && !errors.Is(err, sdk.ErrUnsupported) {
+			return err
+		}
 	}
 	if err := osservice.Flush(ctx, c.inst.Remote); err != nil {
 		return err

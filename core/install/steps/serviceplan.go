@@ -26,6 +26,8 @@ type layout struct {
 	Spec    sdk.Spec
 	Record  wire.ServiceRecord
 	Files   []sdk.File
+	// Disabled means that the service must not start at boot.
+	Disabled bool `json:",omitempty"`
 }
 
 // serviceChange is one run of the service step.

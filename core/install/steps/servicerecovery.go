@@ -62,6 +62,7 @@ func (c *serviceChange) registerRecovery(ctx context.Context, j *journal) error 
 		return err
 	}
 	l := c.old
+	l.Disabled = false
 	l.Spec.Name = strings.Replace(l.Spec.Name, "agent", "recovery", 1)
 	l.Spec.Argv = []string{program, ServiceVerb, "--data", l.Spec.DataDir, "--runtime", l.Spec.RuntimeDir, "watch"}
 	// The guard is next to the latch. It must not run, because it would count these starts as crashes of the agent.
@@ -89,7 +90,7 @@ func (c *serviceChange) registerRecovery(ctx context.Context, j *journal) error 
 	}
 	watching := path.Join(l.Spec.DataDir, WatchingFile)
 	os.Remove(watching)
-	if err := c.activate(ctx, s); err != nil {
+	if err := c.activate(ctx, s, l); err != nil {
 		return err
 	}
 	if !appears(ctx, watching) { // a service that exits at once can look as if it were running

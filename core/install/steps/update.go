@@ -71,7 +71,7 @@ func (op *updater) Run(ctx context.Context) (changed bool, err error) {
 		}
 		return false, nil
 	}
-	if err := op.inst.refuseLostChange(ctx, op.agentDown); err != nil {
+	if err := op.inst.checkMayChange(ctx, op.agentDown); err != nil {
 		return false, err
 	}
 	if err := op.placeVersion(ctx); err != nil {
