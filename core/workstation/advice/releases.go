@@ -30,7 +30,7 @@ func (f *Facts) release(r planner.Summary) []Item {
 	if r.Problem != nil {
 		return []Item{f.stoppedRelease(r)}
 	}
-	return slices.Concat(f.foreignEntries(r), f.offVersion(r), f.unfinished(r), f.halted(r), f.untried(r), f.emptyUntilWindow(r))
+	return slices.Concat(f.ambiguous(r), f.foreignEntries(r), f.offVersion(r), f.unfinished(r), f.halted(r), f.untried(r), f.emptyUntilWindow(r))
 }
 
 // ForRelease returns the items of one release, with the same steps as the overview gives this caller.
@@ -41,6 +41,16 @@ func ForRelease(caller Caller, r planner.Summary) []Item {
 		m := r.Machines[i]
 		steps, _ := f.unhealthyIn(r, m, subject{arg: word(m.Name), who: caller.member()})
 		items = append(items, item(wire.ConcernHealth, m.Name+" is unhealthy", steps...))
+	}
+	return items
+}
+
+// ambiguous returns an item for each name in a version that could mean either of two machines.
+func (f *Facts) ambiguous(r planner.Summary) (items []Item) {
+	for _, a := range r.Ambiguities {
+		it := about("release_ambiguous", "with an ambiguous name in "+r.Name, a.Machines, remedy.Look(a.Problem))
+		it.Steps = append(it.Steps, f.Caller.assign(a.Steps, f.Caller.member())...)
+		items = append(items, it)
 	}
 	return items
 }

@@ -23,6 +23,7 @@ func HeldError(v *Revision, format string, args ...any) *fault.Error {
 
 // SetBody gives a version its decrypted body, and notes whether the version is damaged or held.
 func (r *Release) SetBody(v *Revision, opened Body) {
+	v.signed = opened.Machines
 	if !v.NewEntries { // a per-machine file belongs to a name, so it does not follow a rename
 		opened.Machines = r.followRenames(opened.Machines, opened.MachineIDs)
 	}

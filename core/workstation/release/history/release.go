@@ -52,6 +52,9 @@ type Revision struct {
 	Content    *Body // the decrypted body; nil if it is unreadable
 	Unreadable error // why Content is nil
 	Held       error // why its author could not sign its orders today; CheckNotHeld has the other causes
+
+	Clashes []Clash   // see ResolveClashes
+	signed  Selection // before any renames
 }
 
 // Mark returns the release, version and number that identify this revision to machines. For a promotion, the number is

@@ -11,9 +11,9 @@ import (
 // machines that it names, and SetBody translates them to their current names, so no other code needs to know about
 // renames.
 //
-// The invariant: a name in a revision keeps meaning the same device, even if another machine takes that name later. If
-// the machine is replaced, the name means its replacement. If it is deleted instead, the name means the next machine to
-// be given the deleted machine's last name.
+// The invariant: a name in a revision keeps meaning the same device. If the machine is replaced, the name means its
+// replacement. If it is deleted instead, the name means the next machine to be given the deleted machine's last name.
+// See clashes.go for what happens if another machine takes the name.
 
 // idsNamedBy maps each machine name in a selection to its ID, for Body.MachineIDs.
 func (r *Release) idsNamedBy(s Selection) map[string]string {

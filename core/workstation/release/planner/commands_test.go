@@ -75,7 +75,7 @@ func (tm *team) play(story string) string {
 func (tm *team) publish(c command) error {
 	r := tm.r
 	draft := Publication{Version: c.words[0], Machines: *cmp.Or(selectionOf(c.words[1:]), &history.Selection{Selector: "role=kiosk"}), Only: c.has("only")}
-	draft.Machines.Except = strings.Fields(c.flags["except"])
+	draft.Machines.Except = strings.Fields(strings.ReplaceAll(c.flags["except"], ",", " "))
 	draft.Scope = []byte(draft.Machines.String())
 	draft.WindowChosen = c.has("window")
 	work := &history.Body{Work: orderspec.Work{Argv: []wire.Exact{"deploy"}}, Machines: draft.Machines}
@@ -107,7 +107,11 @@ func (tm *team) publish(c command) error {
 }
 
 func (tm *team) promote(c command) error {
-	p, err := ChoosePromotion(tm.r, c.words[0], selectionOf(c.words[1:]))
+	typed := selectionOf(c.words[1:])
+	if c.has("except") {
+		typed.Except = []string{c.flags["except"]}
+	}
+	p, err := ChoosePromotion(tm.r, c.words[0], typed)
 	if err != nil || p.Done {
 		return err
 	}

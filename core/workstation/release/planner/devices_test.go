@@ -1,6 +1,7 @@
 package planner
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -67,6 +68,7 @@ func (tm *team) reread() {
 		body.Machines = tm.signed[v]
 		tm.r.SetBody(v, body)
 	}
+	tm.r.ResolveClashes()
 }
 
 func (tm *team) inService() []*history.Machine {
@@ -122,6 +124,7 @@ func (ref *referee) checkHeldCanBeFreed() {
 }
 
 // The model knows places instead of names. A swap, a rename and a reinstall under the last name all keep the place.
+// While another place has the name "a", neither of the two changes.
 func TestReleasesFollowDevicesInRandomHistories(t *testing.T) { // R53
 	for seed := range *histories {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
@@ -151,9 +154,22 @@ func TestReleasesFollowDevicesInRandomHistories(t *testing.T) { // R53
 				default:
 					ref.deleteReplaced()
 				}
+				isAmbiguous := ref.r.MachineNamed("a") != nil && !isNamed["a"]
+				had := map[string]bool{}
+				for _, m := range ref.r.Machines {
+					place := cmp.Or(m.Labels[naming.ReplacedLabel], m.Name)
+					had[place] = had[place] || m.Installed("till").Number != 0
+				}
 				ref.do("sync; install")
+				if sum, _ := Summarize(ref.r); (sum.Ambiguities != nil) != isAmbiguous {
+					ref.failf("reported %v, want an ambiguity: %v", sum.Ambiguities, isAmbiguous)
+				}
 				for _, m := range ref.inService() {
-					if has, want := m.Installed("till").Number != 0, isNamed[m.Name] != excludes; has != want {
+					want := isNamed[m.Name] != excludes
+					if isAmbiguous && (m.Name == "a" || isNamed[m.Name]) {
+						want = had[m.Name]
+					}
+					if has := m.Installed("till").Number != 0; has != want {
 						ref.failf("%s has the release: %v, want %v", m.Name, has, want)
 					}
 				}

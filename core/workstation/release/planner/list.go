@@ -38,6 +38,8 @@ type Summary struct {
 	// Halts lists the versions whose orders the plane is holding, because their health check fails on every machine
 	// that has them.
 	Halts []Halt `json:"-"`
+	// Ambiguities lists the names that could mean either of two machines.
+	Ambiguities []Ambiguity `json:"-"`
 	// Unsent lists the versions that were stored, but whose batch never reached the plane.
 	Unsent []Unsent `json:"-"`
 	// Problem says why fleet cannot create orders for the release, such as a gap or a held version.
@@ -198,6 +200,10 @@ func addRings(r *history.Release, sum *Summary) (problem error) {
 	p := New(r, Request{})
 	sum.Outdated = p.outdatedMachines()
 	sum.Halts = findHalts(r)
+	for _, a := range findAmbiguities(r) {
+		a.Steps = settlingSteps(r, a)
+		sum.Ambiguities = append(sum.Ambiguities, a)
+	}
 	sum.Unsent = findUnsent(r, machines)
 	counts := map[*history.Revision]*Counts{}
 	for _, v := range r.InForce() {

@@ -68,7 +68,8 @@ func ChoosePromotion(r *history.Release, version string, typed *history.Selectio
 	default:
 		return p, fault.New(fault.Refused, wire.OrderReplaced, "every machine already has a target version newer than %s", v.Mark()).WithSteps(remedy.Look("", "release", "ls", r.Name))
 	}
-	p.Done = p.For.IsCoveredBy(own)
+	settlesName := typed != nil && isAmbiguous(r, v)
+	p.Done = p.For.IsCoveredBy(own) && !settlesName
 	matches, err := p.For.Matcher()
 	if err != nil || p.Done {
 		return p, err

@@ -209,6 +209,11 @@ func (p *Planner) ExplainRest(preview *Preview, plan SyncPlan) {
 			preview.Hints = append(preview.Hints, remedy.Fix("no machine has an order for "+p.r.Name+"="+v.Version+"; to repeat the command", v.Args...))
 		}
 	}
+	for _, a := range findAmbiguities(p.r) {
+		if slices.ContainsFunc(a.clash.Machines, p.Concerns) {
+			preview.Hints = append(preview.Hints, remedy.Look(a.Problem+"; to settle it, see", "release", "ls", p.r.Name))
+		}
+	}
 	listed := map[string]bool{}
 	for i, o := range preview.Outcomes {
 		listed[o.ID] = true

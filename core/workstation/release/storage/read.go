@@ -72,6 +72,9 @@ func (s *Shelf) Read(ctx context.Context, names []string) ([]*history.Release, e
 	if err := judgeReleases(ctx, s, releases); err != nil {
 		return nil, err
 	}
+	for _, r := range releases {
+		r.ResolveClashes()
+	}
 	slices.SortStableFunc(releases, func(x, y *history.Release) int { return cmp.Compare(x.First(), y.First()) })
 	return releases, nil
 }

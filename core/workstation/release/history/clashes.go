@@ -1,0 +1,164 @@
+package history
+
+import (
+	"slices"
+
+	"fleet.example/fleet/core/text/naming"
+)
+
+// If a version names or excludes a machine, and another machine now has that name, the version could mean the name or the
+// device. fleet does not choose (R53).
+//
+// The invariant: where the two readings differ, a version selects a machine only if the machine already has the release.
+// Catching up therefore neither adds nor removes it. ResolveClashes writes that into the version's selection, so a rollback
+// or promotion that is derived from it does not choose either.
+
+// Clash is a name in a revision that now belongs to another machine.
+type Clash struct {
+	Name   string
+	Device string // the current or last name of the machine that was called Name
+	// Machines lists those of the two on which the readings differ, if their labels match.
+	Machines []*Machine
+	// ByName and ByDevice are the two readings of the alternative that contains the name.
+	ByName, ByDevice Selection
+}
+
+// Excludes reports whether the name is one of --except.
+func (c Clash) Excludes() bool { return slices.Contains(c.ByName.Except, c.Name) }
+
+// ResolveClashes must be called once, after all revisions have their bodies and states.
+func (r *Release) ResolveClashes() {
+	named := map[string]*Machine{}
+	for _, m := range r.Machines {
+		if !m.IsRetired() {
+			named[m.Name] = m
+		}
+	}
+	versions := slices.DeleteFunc(r.Versions(), func(v *Revision) bool { return v.Content == nil })
+	for _, v := range versions {
+		v.Clashes = r.findClashes(v, named)
+	}
+	for _, v := range versions {
+		if len(v.Clashes) == 0 {
+			continue
+		}
+		parts := v.Selection().Parts()
+		for i, part := range parts {
+			for _, c := range v.Clashes {
+				if c.ByDevice.String() != part.String() {
+					continue
+				}
+				for _, m := range c.Machines {
+					parts[i] = parts[i].setting(m, r.keeps(m, v))
+				}
+			}
+		}
+		parts[0].Or = append(parts[0].Or, parts[1:]...)
+		v.Content.Machines = parts[0]
+		matches, _ := v.Selection().Matcher() // SetBody has parsed the selectors
+		v.Selects = r.WithinReach(v, matches)
+	}
+}
+
+func (r *Release) findClashes(v *Revision, named map[string]*Machine) (clashes []Clash) {
+	followed := v.Selection().Parts()
+	for i, signed := range v.signed.Parts() {
+		byDevice := followed[i]
+		devices := slices.Concat(byDevice.Names, byDevice.Except)
+		words := slices.Clone(devices)
+		var taken []int
+		for j, name := range slices.Concat(signed.Names, signed.Except) {
+			if devices[j] == name {
+				continue
+			}
+			holder := named[name]
+			if holder == nil && j >= len(signed.Names) {
+				holder = named[r.excludedLater(v, name)]
+			}
+			if holder != nil && holder.selectedAs() != devices[j] {
+				words[j] = holder.Name
+				taken = append(taken, j)
+			}
+		}
+		byName := Selection{Selector: signed.Selector, Names: words[:len(signed.Names)], Except: words[len(signed.Names):]}
+		differs := func(m *Machine) bool { return m != nil && byName.allowsName(m) != byDevice.allowsName(m) }
+		for _, j := range taken {
+			if machines := Filter([]*Machine{named[words[j]], named[devices[j]]}, differs); len(machines) > 0 {
+				clashes = append(clashes, Clash{Name: words[j], Device: devices[j], Machines: machines, ByName: byName, ByDevice: byDevice})
+			}
+		}
+	}
+	return clashes
+}
+
+// excludedLater returns the current name of the machine that a revision after v excluded under this name, or else the name
+// itself. Renaming that machine must not give it v.
+func (r *Release) excludedLater(v *Revision, name string) string {
+	for _, later := range r.Revisions {
+		if i := slices.Index(later.signed.Except, name); i >= 0 && later.Number > v.Number && later.Content != nil {
+			return later.Selection().Except[i]
+		}
+	}
+	return name
+}
+
+// allowsName reports whether one alternative would select the machine if its labels matched.
+func (s Selection) allowsName(m *Machine) bool {
+	matches, _ := Selection{Names: s.Names, Except: s.Except}.Matcher() // only a selector can be invalid
+	return matches(m)
+}
+
+// setting returns one alternative, changed so that allowsName returns "allowed" for the machine.
+func (s Selection) setting(m *Machine, allowed bool) Selection {
+	without := func(names []string) []string {
+		return slices.DeleteFunc(slices.Clone(names), func(name string) bool { return name == m.Name })
+	}
+	if allowed {
+		s.Except = without(s.Except)
+	} else if others := without(s.Names); len(others) > 0 { // no names would mean all machines
+		s.Names = others
+	}
+	switch {
+	case s.allowsName(m) == allowed:
+	case allowed:
+		s.Names = append(slices.Clone(s.Names), m.Name)
+	default:
+		s.Except = append(slices.Clone(s.Except), m.Name)
+	}
+	return s
+}
+
+// keeps reports whether v selects a machine on which its readings differ.
+func (r *Release) keeps(m *Machine, v *Revision) bool {
+	has := m.Installed(r.Name).Number
+	if has == 0 && !m.hasOwnName() { // a replacement stands for its predecessor
+		for _, old := range r.Machines {
+			if old.Labels[naming.ReplacedLabel] == m.Name {
+				has = max(has, old.Installed(r.Name).Number)
+			}
+		}
+	}
+	switch {
+	case has == 0:
+		return false
+	case has >= v.Mark().Number, m.OrderFor(v) != nil:
+		return true
+	}
+	// The machine gets v as an update, unless it has the version of another ring, which is where v may mean to leave it.
+	return !slices.ContainsFunc(r.Candidates(), func(own *Revision) bool {
+		return own.Mark().Number == has && own.Selects(m) && own.ClashOn(m) == nil
+	})
+}
+
+// ClashOn returns the clash that makes it unclear whether v selects the machine, or nil.
+func (v *Revision) ClashOn(m *Machine) *Clash {
+	for i, c := range v.Clashes {
+		if !slices.Contains(c.Machines, m) {
+			continue
+		}
+		if hasLabels, _ := (Selection{Selector: c.ByName.Selector}).Matcher(); hasLabels(m) {
+			return &v.Clashes[i]
+		}
+	}
+	return nil
+}
