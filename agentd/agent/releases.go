@@ -24,6 +24,7 @@ func (a *Agent) setUpReleases() {
 	if err := a.releases.Load(); err != nil {
 		a.Log.Error("this machine does not know its releases", "error", err)
 	}
+	a.releases.ForgetFormer(a.store.Machine())
 }
 
 // settleReleases records the versions whose orders have succeeded.

@@ -352,6 +352,9 @@ func (a *Agent) Reload() {
 	a.keepFiles()
 	a.loadProxy()
 	a.store.Reload()
+	if a.releases.ForgetFormer(a.store.Machine()) {
+		a.health.Refresh()
+	}
 	a.certs.Reload()
 	a.Log.Info("the credential files were read again", "machine", a.store.Machine())
 	a.probes.Recheck()

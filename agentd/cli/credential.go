@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"fleet.example/fleet/agentd/credential"
+	"fleet.example/fleet/agentd/release"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/system/agentpath"
@@ -32,7 +33,7 @@ func (opts *credentialInstallOptions) run(ctx context.Context, c *command.Call, 
 	if err := makeData(d.Data); err != nil {
 		return err
 	}
-	outcome, err := credential.Open(credential.Dir(d.Data)).Install(doc, opts.replace)
+	outcome, err := installAs(credential.Open(credential.Dir(d.Data)), d.Data, doc, opts.replace)
 	if err != nil {
 		return err
 	}
@@ -49,6 +50,16 @@ func (opts *credentialInstallOptions) run(ctx context.Context, c *command.Call, 
 	}[outcome]
 	c.Notef(sentence, doc.Machine, doc.Generation)
 	return nil
+}
+
+// installAs installs a credential, which may give the device a new ID.
+func installAs(creds *credential.Store, data string, doc *wire.Credential, replace bool) (outcome string, _ error) {
+	if former := creds.Machine(); former != "" && former != doc.Machine {
+		if err := release.NoteFormer(data, former); err != nil {
+			return "", err
+		}
+	}
+	return creds.Install(doc, replace)
 }
 
 const schemaInstalled = "fleet.credential-installed/v1"

@@ -18,7 +18,7 @@ func (e *enrolling) installCredential(ctx context.Context, creds *credential.Sto
 	if hadJoinToken {
 		doc.Gate = nil
 	}
-	if _, err := creds.Install(doc, replace); err != nil || !hadJoinToken {
+	if _, err := installAs(creds, e.dirs.Data, doc, replace); err != nil || !hadJoinToken {
 		return err
 	}
 	client, err := plane.New(credential.Plane(doc.Plane), nil, *e.proxy.setting())

@@ -49,6 +49,7 @@
 //   - `login.json`: the variables and limits for orders.
 //   - `checks.d/`: the owner's health checks.
 //   - `releases.json`, `release-checks/`: the machine's version of each release, and the scripts that verify them.
+//   - `releases-former.json`: the versions whose per-machine files were sent to the device's previous ID.
 //   - `release-files/`: the archives of the current and previous versions. Removing them costs only a download.
 //   - `failing-checks`: the names of the health checks that have a warning.
 //   - `findings.json`: the blocking findings of vendors' probes.

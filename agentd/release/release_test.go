@@ -117,3 +117,29 @@ func TestMachineRepeatsAndLeavesButTakesNoEarlierEntry(t *testing.T) { // R51
 		}
 	}
 }
+
+func TestNewIDForgetsOnlyVersionsWithPerMachineFiles(t *testing.T) { // R51
+	dir := t.TempDir()
+	k := newKeeper(dir)
+	installSecret := func(number int64) error {
+		o := &wire.Order{Release: &wire.ReleaseMark{Name: "vpn", Version: "v1", Number: number}, Each: &wire.OrderEach{Digest: fmt.Sprint(number, ".x")}}
+		err := k.Reserve(o, wire.NewSessionID(), time.Now())
+		k.Started("vpn")
+		return errors.Join(err, k.Settle(succeeded))
+	}
+	wantReleases := func(when, machine string, want int, err error) {
+		t.Helper()
+		k = newKeeper(dir)
+		err = errors.Join(err, k.Load())
+		k.ForgetFormer(machine)
+		if got := k.Current(); err != nil || len(got) != want {
+			t.Fatalf("%s: got %v and %v, want %d releases", when, got, err, want)
+		}
+	}
+	wantReleases("after an update", "m_a", 1, installSecret(5))
+	wantReleases("after a failed enrollment", "m_a", 1, NoteFormer(dir, "m_a"))
+	wantReleases("under a new ID", "m_b", 0, nil)
+	wantReleases("with the new customer's earlier version", "m_b", 1, installSecret(3))
+	wantReleases("with another release", "m_b", 2, install(k, "till", "v1", 1))
+	wantReleases("under a third ID", "m_c", 1, NoteFormer(dir, "m_b"))
+}

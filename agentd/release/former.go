@@ -1,0 +1,71 @@
+package release
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"path/filepath"
+	"slices"
+
+	"fleet.example/fleet/core/system/agentpath"
+	"fleet.example/fleet/core/system/durable"
+)
+
+// A per-machine file belongs to the machine that it was sent to. A device that enrolls under a new ID therefore forgets the
+// versions that came with one, so that they are installed again.
+//
+// Only the agent may write the record of releases, and it can be down or too old during the enrollment. The enrolling process
+// therefore leaves a note. The note names sessions, so it never affects a later installation, and can stay.
+
+// formerFile is the note's name in the data directory.
+const formerFile = "releases-former.json"
+
+// former is the content of formerFile.
+type former struct {
+	Machine  string   `json:"machine"`
+	Sessions []string `json:"sessions"`
+}
+
+// NoteFormer must be called before the credential of a machine is replaced with that of another one.
+func NoteFormer(data, machine string) error {
+	text, err := durable.ReadPrivate(filepath.Join(data, agentpath.ReleasesFile), maxFile)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return fmt.Errorf("cannot read the record of releases: %w", err)
+	}
+	var stored document
+	if json.Unmarshal(text, &stored) != nil {
+		return nil // without a record, every release is installed again
+	}
+	note := former{Machine: machine}
+	for _, versions := range []map[string]Version{stored.Current, stored.Attempts} {
+		for _, v := range versions {
+			if v.Entry != 0 {
+				note.Sessions = append(note.Sessions, v.Session)
+			}
+		}
+	}
+	text, _ = json.Marshal(note) // never fails: it has only strings
+	return durable.WriteFile(filepath.Join(data, formerFile), text, 0o600)
+}
+
+// ForgetFormer forgets the versions that NoteFormer has listed, if the device now has another ID. The next Settle saves that.
+// It reports whether Current has changed.
+func (k *Keeper) ForgetFormer(machine string) bool {
+	text, _ := durable.ReadPrivate(filepath.Join(filepath.Dir(k.File), formerFile), maxFile) // most machines have no note
+	var note former
+	if json.Unmarshal(text, &note) != nil || machine == "" || machine == note.Machine {
+		return false
+	}
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	before := len(k.doc.Current)
+	maps.DeleteFunc(k.doc.Current, func(_ string, v Version) bool { return slices.Contains(note.Sessions, v.Session) })
+	if len(k.doc.Current) == before {
+		return false
+	}
+	k.unsaved = true
+	k.publish()
+	return true
+}
