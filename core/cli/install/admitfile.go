@@ -32,6 +32,15 @@ func (opts *admitOptions) file(name string) string {
 	return filepath.Join(opts.out, name+".admission")
 }
 
+// renewal returns the commands that replace a machine's expired file, and keep its labels.
+func (opts *admitOptions) renewal(name string) string {
+	admit := []string{"fleet", "admit", name, "--replace"}
+	if !opts.writesScripts() {
+		admit = append(admit, "--out", opts.out)
+	}
+	return command.Quote("rm", "-f", opts.file(name)) + " && " + command.Quote(admit...)
+}
+
 // scriptFlags returns the flags that apply only to join scripts.
 func (opts *admitOptions) scriptFlags() command.Flags {
 	return command.Flags{

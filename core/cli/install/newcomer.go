@@ -22,6 +22,8 @@ import (
 	"fleet.example/fleet/core/text/phrase"
 	"fleet.example/fleet/core/workstation/localstate"
 	"fleet.example/fleet/core/workstation/lookup"
+	"fleet.example/fleet/core/workstation/team"
+	"fleet.example/fleet/core/workstation/teamdir"
 )
 
 const replaceHelp = `When you swap hardware, --replace gives the new machine the name and labels of an existing one,
@@ -53,9 +55,11 @@ func newcomerFor(ctx context.Context, plane keyring.Admitter, name string, label
 	switch {
 	case !replace && len(taken) == 0:
 		return newcomer{name: name, labels: labels}, cmp.Or(checkNaming(name, labels), plane.Plane.Entries().CheckNameIsFree("", name))
+	case !replace && taken[0].Admission != nil && taken[0].Admission.Expired:
+		return newcomer{}, fault.New(fault.Refused, localstate.CodeNameTaken, "%s", taken[0]).WithHint("its admission has expired; add --replace, which keeps its labels")
 	case !replace && taken[0].Admission != nil:
 		return newcomer{}, fault.New(fault.Refused, localstate.CodeNameTaken, "%s", taken[0]).
-			WithHint("its admission is unused; if the file is lost, revoke it with fleet delete %s, and run this command again", command.Quote(taken[0].ID))
+			WithHint("its admission is unused; if the file is lost, add --replace to keep its labels, or revoke it and start over: fleet delete %s", command.Quote(taken[0].ID))
 	case !replace:
 		return newcomer{}, fault.New(fault.Refused, localstate.CodeNameTaken, "%s", taken[0]).WithHint("choose another name, or use --replace for new hardware")
 	case len(taken) > 1:
@@ -183,14 +187,18 @@ func (n newcomer) noteLimitedKeys(plane keyring.Admitter) {
 	if err != nil || audienceKey.Value == "" || plane.Plane.Team() == nil {
 		return
 	}
-	var people []string
+	machines, err := factory.CallOf(plane.Call).Factory.Dirs.TeamMachines(plane.Plane.Team())
+	if err != nil {
+		return
+	}
+	// The directory may not have this command's changes yet.
+	machines = slices.DeleteFunc(slices.Clone(machines), func(m teamdir.Machine) bool { return m.ID == n.old })
+	machines = append(machines, teamdir.Machine{ID: n.old, Name: n.name, AudienceKey: audienceKey.Value})
 	for _, key := range plane.Plane.Team().List.Keys() {
 		if key.Limits != nil && len(key.Limits.On) > 0 && key.CountsOn(audienceKey.Value) {
-			people = append(people, key.Comment)
+			plane.Call.Notef("the permissions of %s on %s do not carry over to the new machine; once it has joined, an administrator can grant them: %s",
+				key.Comment, n.name, team.RegrantCommand(key.Comment, key.Signer, machines))
 		}
-	}
-	if len(people) > 0 {
-		plane.Call.Notef("the permissions of %s on %s do not carry over to the new machine; to see how to grant them: fleet team status", phrase.Names(slices.Compact(people)), n.name)
 	}
 }
 

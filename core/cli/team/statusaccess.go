@@ -94,6 +94,9 @@ func printGaps(out *command.Text, a team.Access) {
 		out.Printf("these machines now match %s, but do not have %s's key: %s; to add them, run: %s\n", a.Selector, a.Name, foldNames(a.Lacking),
 			command.Quote("fleet", "team", "add", a.Name, "--key", a.Key, "--keep-limits", "--on", a.Selector))
 	}
+	if len(a.Replacements) > 0 {
+		out.Printf("these replacements do not have %s's key: %s; once they have joined, run: %s\n", a.Name, foldNames(a.Replacements), a.Regrant)
+	}
 	if len(a.OlderAgents) > 0 {
 		out.Printf("these agents are too old for %s's limits, and refuse all orders from the key; run: fleet update --or-order %s\n", a.Name, command.Quote(nameset.Fold(a.OlderAgents)...))
 	}

@@ -195,10 +195,13 @@ func (f *Facts) revivedCredential(m subject) []remedy.Step {
 
 func (f *Facts) neverChecked(m subject) []remedy.Step {
 	remove := remedy.Remove("if "+m.arg+" will not join", "delete", m.id).By(m.who).Destroying("its labels, waiting orders and permission to join")
+	_, isReplaced := m.Labels[naming.ReplacedLabel]
 	switch {
-	case m.Admission != nil && m.Admission.Expired:
-		remove.Text = "its admission has expired; delete it before you admit it again"
+	case isReplaced:
+		remove.Text = "another machine has replaced it"
 		return []remedy.Step{remove}
+	case m.Admission != nil && m.Admission.Expired:
+		return []remedy.Step{remedy.Fix("its admission has expired; to keep its labels, discard the old file and run", "admit", word(m.Name), "--replace").By(m.who), remove}
 	case m.Admission != nil:
 		return []remedy.Step{remedy.Fix("use its admission file to join it before " + printable.Time(m.Admission.ExpiresAt.Time)).By(atMachine), remove}
 	case m.host != "":

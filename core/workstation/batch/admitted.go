@@ -57,8 +57,7 @@ func (f *Finder) openAdmitted(ctx context.Context, m lookup.Machine, known local
 	switch {
 	case row.Admission != nil && row.Admission.Expired:
 		return known, fault.New(fault.Refused, codeNotJoined, "the admission of %s expired before the machine joined", m.Label()).
-			WithSteps(remedy.Remove("before you admit the machine again", "delete", m.ID).
-				Destroying("the machine's labels, waiting orders and access"))
+			WithSteps(remedy.Fix("to keep its labels, discard the old file and run", "admit", m.Label(), "--replace"))
 	case row.Admission != nil && oneTime.Signing != "":
 		known.Value = oneTime.AudienceKey.String()
 		return known, nil

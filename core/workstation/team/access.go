@@ -11,6 +11,7 @@ import (
 	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/nameset"
+	"fleet.example/fleet/core/text/naming"
 	"fleet.example/fleet/core/text/printable"
 	"fleet.example/fleet/core/workstation/teamdir"
 )
@@ -33,6 +34,10 @@ type Access struct {
 	// the machines that match it now but on which the key has no access.
 	Selector string   `json:"selector,omitempty"`
 	Lacking  []string `json:"lacking,omitempty"`
+	// Replacements names the machines without the key that replaced one which --on named. Regrant is the command that
+	// moves the access to them.
+	Replacements []string `json:"-"`
+	Regrant      string   `json:"-"`
 	// OlderAgents names the machines that refuse the key's orders because their agents are too old to enforce its
 	// limits.
 	OlderAgents []string `json:"older_agents,omitempty"`
@@ -59,6 +64,7 @@ func ListAccess(v *teamdir.View, machines []teamdir.Machine, r Registers, now ti
 		for _, key := range SignersOf(member) {
 			a := accessOf(v, member, key)
 			a.addMachines(key, machines, r.Older)
+			a.addReplacements(key, machines)
 			a.addLogin(r.Persons.Persons)
 			all = append(all, a)
 		}
@@ -101,6 +107,38 @@ func (a *Access) addMachines(key wire.Signer, machines []teamdir.Machine, older 
 			a.Lacking = append(a.Lacking, m.Label())
 		}
 	}
+}
+
+// addReplacements does for a key that is limited by names what Lacking does for a selector.
+func (a *Access) addReplacements(key wire.Signer, machines []teamdir.Machine) {
+	if a.Everywhere || a.Selector != "" {
+		return
+	}
+	places := placesOf(key, machines)
+	for _, m := range machines {
+		if slices.Contains(places, m.Name) && !key.CountsOn(m.AudienceKey) {
+			a.Replacements = append(a.Replacements, m.Label())
+		}
+	}
+	if a.Replacements != nil {
+		a.Regrant = RegrantCommand(a.Name, key, machines)
+	}
+}
+
+// placesOf returns the names of the machines that a key has access to, or of their replacements.
+func placesOf(key wire.Signer, machines []teamdir.Machine) (names []string) {
+	for _, m := range machines {
+		if !m.Deleted && key.CountsOn(m.AudienceKey) {
+			names = append(names, cmp.Or(m.Labels[naming.ReplacedLabel], m.Label()))
+		}
+	}
+	return names
+}
+
+// RegrantCommand returns the command that moves the access of a key with --on from replaced machines to their replacements.
+func RegrantCommand(member string, key wire.Signer, machines []teamdir.Machine) string {
+	on := cmp.Or(key.Limits.Selector, strings.Join(nameset.Fold(placesOf(key, machines)), ","))
+	return printable.Shell("fleet", "team", "add", member, "--key", key.Fingerprint, "--keep-limits", "--on", on)
 }
 
 func (a *Access) addLogin(persons []wire.Person) {

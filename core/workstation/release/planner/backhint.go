@@ -16,11 +16,15 @@ type BackHint struct {
 	From, To string
 	Machines []string
 	Args     []string // the words after "back"
+	hasEmpty bool     // one of the machines has no version, and so nothing to roll back
 }
 
 // Step returns the rollback as a step. Its text is the prefix, followed by words such as "roll k1, k2 back from v3 to v2".
 func (h *BackHint) Step(prefix string) remedy.Step {
 	text := fmt.Sprintf("%s roll %s back from %s to %s", prefix, phrase.Names(h.Machines), h.From, h.To)
+	if h.hasEmpty {
+		text = fmt.Sprintf("%s install %s instead of %s on %s", prefix, h.To, h.From, phrase.Names(h.Machines))
+	}
 	return remedy.Fix(text, append([]string{"release", "back"}, h.Args...)...)
 }
 
@@ -42,7 +46,11 @@ func hintBack(r *history.Release, v *history.Revision) *BackHint {
 	if err != nil || len(machines) == 0 || rollback.From.Mark() != v.Mark() {
 		return nil
 	}
-	return &BackHint{From: v.Version, To: rollback.To.Version, Machines: history.NamesOf(machines), Args: args}
+	return &BackHint{From: v.Version, To: rollback.To.Version, Machines: history.NamesOf(machines), Args: args, hasEmpty: hasEmpty(r, machines)}
+}
+
+func hasEmpty(r *history.Release, machines []*history.Machine) bool {
+	return slices.ContainsFunc(machines, func(m *history.Machine) bool { return m.Installed(r.Name).Number == 0 })
 }
 
 // withoutKeepers removes from a selection the machines that run a lost version newer than v (see keepsLost), because

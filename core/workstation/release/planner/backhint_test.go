@@ -137,3 +137,17 @@ func TestRollbackChoosesItsVersion(t *testing.T) { // R53
 		"a machine outside it is not":         {"back a b --window=sun; install a; back --window=any", "hurries; b v1"},
 	}.check(t, "publish v1; install; publish v2; install; ")
 }
+
+func TestEmptyMachineIsNotRolledBack(t *testing.T) {
+	tm := newTeam()
+	tm.play("publish v1; install; publish v2; install; join d; sync")
+	for hint, want := range map[*BackHint]string{
+		hintBackByName(tm.r, "a"):     "to roll a back from v2 to v1",
+		hintBackByName(tm.r, "d"):     "to install v1 instead of v2 on d",
+		hintBack(tm.r, tm.r.Latest()): "to install v1 instead of v2 on a, b, c",
+	} {
+		if got := hint.Step("to").Text; !strings.HasPrefix(got, want) {
+			t.Errorf("got %q, want %q", got, want)
+		}
+	}
+}

@@ -159,7 +159,8 @@ func hintBackByName(r *history.Release, names ...string) *BackHint {
 	if err != nil {
 		return nil
 	}
-	return &BackHint{From: rollback.From.Version, To: rollback.To.Version, Machines: rollback.For.Names, Args: append([]string{r.Name}, rollback.For.Names...)}
+	return &BackHint{From: rollback.From.Version, To: rollback.To.Version, Machines: rollback.For.Names, Args: append([]string{r.Name}, rollback.For.Names...),
+		hasEmpty: hasEmpty(r, r.MachinesOf(rollback.For))}
 }
 
 // hintBackFromLost returns the command that rolls back machines that share a lost version, or nil if there is no other
