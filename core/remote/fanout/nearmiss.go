@@ -84,7 +84,7 @@ type nearMiss struct{ condition, instead string }
 
 func (n *nearMiss) suggestion() string { return "did you mean " + printable.Line(n.instead) + "?" }
 
-const spellingHint = "correct the spelling, or remove the condition"
+const spellingHint = "correct the spelling; if it is already correct, add --strict=false"
 
 // findNearMiss describes the first condition that matches no machine at all, but nearly matches one in "among". It returns
 // nil if there is none.

@@ -22,7 +22,9 @@ func NearlyMatches(pattern, name string) bool {
 		}
 	}
 	isSignificant := func(r rune) bool { return unicode.IsLetter(r) || unicode.IsDigit(r) || r == '*' || r == '?' }
-	return Match(keepOnly(pattern, isSignificant), keepOnly(name, isSignificant)) && !splitsWord(pattern, name)
+	// A star beside a separator stands for a further part of the name, so ci-* is not meant for ci.
+	filled := strings.NewReplacer("-*", "?*", "_*", "?*", ".*", "?*", "*-", "*?", "*_", "*?", "*.", "*?").Replace(pattern)
+	return Match(keepOnly(filled, isSignificant), keepOnly(name, isSignificant)) && !splitsWord(pattern, name)
 }
 
 // splitsWord reports whether a pattern such as old-* or *-old asks for a whole word that is only a part of a word in the name, as in
