@@ -320,10 +320,7 @@ func (w *writeOp) commit(tmp string, was fs.FileInfo) error {
 		return errOvertaken
 	}
 	if w.content.OnConflict == wire.ConflictFail {
-		if err := tree.Link(tmp, w.at); err != nil { // unlike rename, link never replaces a file
-			return err
-		}
-		err = tree.Remove(tmp)
+		err = durable.RenameNewIn(tree, tmp, w.at)
 	} else {
 		err = tree.Rename(tmp, w.at)
 	}

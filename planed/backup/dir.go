@@ -94,7 +94,7 @@ func (d Dir) fill(path string, write func(io.Writer) error) error {
 	if err := write(buffered); err != nil {
 		return err
 	}
-	return errors.Join(buffered.Flush(), file.Chmod(0o644), file.Sync())
+	return errors.Join(buffered.Flush(), durable.Chmod(file, 0o644), file.Sync())
 }
 
 // sparing is a writer that fails before the disk is full.

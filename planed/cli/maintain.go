@@ -199,7 +199,7 @@ func createFile(path, does string, write func(f *os.File) error) error {
 		err = f.Sync()
 	}
 	if err == nil {
-		err = os.Link(f.Name(), path)
+		err = durable.RenameNew(f.Name(), path)
 	}
 	if err == nil {
 		err = durable.SyncDir(filepath.Dir(path))

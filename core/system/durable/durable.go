@@ -39,17 +39,9 @@ func WriteFile(path string, data []byte, mode fs.FileMode) error {
 
 // CreateFile is like WriteFile, but never replaces a file. If the name exists, it changes
 // nothing and returns an error that matches fs.ErrExist. If two processes create the same
-// file at the same time, exactly one succeeds.
+// file at the same time, exactly one succeeds. See RenameNew for file systems without hard links.
 func CreateFile(path string, data []byte, mode fs.FileMode) error {
-	return write(path, data, mode, func(tmp string) error {
-		if err := os.Link(tmp, path); err != nil {
-			return err
-		}
-		if err := os.Remove(tmp); !errors.Is(err, fs.ErrNotExist) {
-			return err
-		}
-		return nil // another process's Sweep has already removed tmp
-	})
+	return write(path, data, mode, func(tmp string) error { return RenameNew(tmp, path) })
 }
 
 // write calls writeOnce up to three times, because a Sweep in another process can delete the temporary file.
@@ -78,7 +70,7 @@ func writeOnce(path string, data []byte, mode fs.FileMode, put func(tmp string) 
 		}
 	}()
 	if mode != 0o600 {
-		if err = f.Chmod(mode); err != nil {
+		if err = Chmod(f, mode); err != nil {
 			return true, err
 		}
 	}

@@ -1,0 +1,74 @@
+package durable
+
+import (
+	"errors"
+	"io/fs"
+	"os"
+	"syscall"
+)
+
+// Tree is the part of os.Root that RenameNewIn needs.
+type Tree interface {
+	Link(from, to string) error
+	Rename(from, to string) error
+	Remove(name string) error
+	OpenFile(name string, flag int, mode fs.FileMode) (*os.File, error)
+}
+
+// wholeTree is the Tree of all files.
+type wholeTree struct{}
+
+func (wholeTree) Link(from, to string) error   { return os.Link(from, to) }
+func (wholeTree) Rename(from, to string) error { return os.Rename(from, to) }
+func (wholeTree) Remove(name string) error     { return os.Remove(name) }
+func (wholeTree) OpenFile(name string, flag int, mode fs.FileMode) (*os.File, error) {
+	return os.OpenFile(name, flag, mode)
+}
+
+// RenameNew renames a file, but returns an error that matches fs.ErrExist if the new name is taken. It flushes nothing.
+//
+// On a file system without hard links, such as exFAT, it first claims the name with an empty file, which a crash can
+// leave behind.
+func RenameNew(from, to string) error { return RenameNewIn(wholeTree{}, from, to) }
+
+// RenameNewIn is RenameNew within a tree.
+func RenameNewIn(tree Tree, from, to string) error {
+	err := tree.Link(from, to)
+	if isUnsupported(err) {
+		return claimAndRename(tree, from, to)
+	}
+	if err != nil {
+		return err
+	}
+	if err := tree.Remove(from); !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	return nil // another process's Sweep has already removed it
+}
+
+func claimAndRename(tree Tree, from, to string) error {
+	claim, err := tree.OpenFile(to, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
+	if err != nil {
+		return err
+	}
+	claim.Close()
+	if err := tree.Rename(from, to); err != nil {
+		tree.Remove(to)
+		return err
+	}
+	return nil
+}
+
+// Chmod sets the mode of a file that this process created, unless its file system has no modes.
+func Chmod(f *os.File, mode fs.FileMode) error {
+	if err := f.Chmod(mode); !isUnsupported(err) {
+		return err
+	}
+	return nil
+}
+
+// isUnsupported reports whether an operation on this process's own file failed because the file system does not have
+// it. Linux reports that as EPERM: see link(2).
+func isUnsupported(err error) bool {
+	return errors.Is(err, syscall.EPERM) || errors.Is(err, errors.ErrUnsupported)
+}
