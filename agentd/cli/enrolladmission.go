@@ -2,8 +2,11 @@ package cli
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"os"
 	"path/filepath"
+	"syscall"
 
 	"fleet.example/fleet/agentd/agent"
 	"fleet.example/fleet/agentd/credential"
@@ -26,6 +29,10 @@ func (e *enrolling) readAdmission() error {
 		return nil
 	}
 	b, err := durable.ReadSecret(file, join.MaxAdmission)
+	isExposed := errors.Is(err, durable.ErrNotPrivate)
+	if isExposed { // joining spends the secret, whereas refusing would leave it valid (R1)
+		b, err = durable.ReadExposed(file, join.MaxAdmission)
+	}
 	if err != nil {
 		return fmt.Errorf("cannot read the admission file: %w", err)
 	}
@@ -37,9 +44,21 @@ func (e *enrolling) readAdmission() error {
 	if err != nil || len(keys) != 1 {
 		return fault.Usagef(`cannot use the admission in %s: its "signer" field is malformed`, file)
 	}
+	if isExposed {
+		tighten(file)
+		e.Notef("warning: other accounts had access to the secret in %s; delete the file once the machine has joined", file)
+	}
 	e.opts.plane = e.admission.Plane.URL
 	e.opts.caPin = ""
 	return nil
+}
+
+// tighten makes a file private where that is possible. A USB stick may have no modes.
+func tighten(file string) {
+	if f, err := os.OpenFile(file, os.O_RDONLY|syscall.O_NOFOLLOW|syscall.O_NONBLOCK, 0); err == nil {
+		f.Chmod(0o600)
+		f.Close()
+	}
 }
 
 // refuseOtherAdmission returns an error if the machine is admitted, and the admission file is for another one.

@@ -53,8 +53,11 @@ func TestJoinWithAdmission(t *testing.T) { // R1, R7, R37
 	}
 
 	dana.types("head -c 100 box.admission >cut; chmod 600 cut; sh fleet-join.sh --admission cut", 2, "truncated")
-	dana.types("cp box.admission open; chmod 644 open; sh fleet-join.sh --admission open", 1, "other accounts can access it")
-	dana.types("sh fleet-join.sh --admission box.admission", 0, "running and checked in")
+	joined := dana.types("chmod 644 box.admission; sh fleet-join.sh --admission box.admission", 0, "running and checked in")
+	if !strings.Contains(joined, "other accounts had access") {
+		t.Errorf("want a warning about the mode, got\n%s", joined)
+	}
+	dana.types("stat -c %a box.admission", 0, "600")
 	dana.types("$agentd signers ls | grep -c SHA256", 0, "1\n")
 	w.must("fleet", "run", "box", "--", "touch", "/home/dana/ordered")
 	dana.types("ls ordered", 0, "ordered")

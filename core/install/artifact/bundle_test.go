@@ -130,8 +130,9 @@ func TestJoinScriptWithAdmission(t *testing.T) {
 		"third processor":      {[]*Artifact{arm64, arm}, "MACHINE=armv7l " + run, "secret for arm.\n" + string(arm.Bytes), 0},
 		"32 bits on 64":        {[]*Artifact{arm}, "MACHINE=aarch64 " + run, "secret for arm.", 0},
 		"missing processor":    {[]*Artifact{arm64}, "MACHINE=armv7l " + run, "--os linux --arch arm\n", 9},
-		"readable by others":   {nil, share + run, "other accounts can access it", 1},
-		"hint makes it usable": {nil, share + `mv "a file" "it's"; sh "it's" 2>&1 | sed 's/.*run: //' | sh; sh "it's"`, "secret for amd64.", 0},
+		"readable by others":   {nil, share + run, "warning: other accounts had access", 0},
+		"mode is tightened":    {nil, share + run + ` && ls -l "a file"`, "-rw-------", 0},
+		"mode cannot change":   {nil, share + `mkdir ro; ln -s /usr/bin/false ro/chmod; PATH=$PWD/ro:$PATH ` + run, "secret for amd64.", 0},
 		"help needs no secret": {nil, share + run + " --help", "Usage:", 0},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -22,7 +22,6 @@ fail() {
 }
 damaged() { fail 9 "$0 is incomplete or damaged; copy the file again, and compare its SHA-256"; }
 contains() { case " $1 " in *" $2 "*) ;; *) return 1 ;; esac; }
-quoted() { printf "'%s'" "$(printf %s "$1" | sed "s/'/'\\\\''/g")"; }
 payload() { LC_ALL=C tail -n "+$((lines + 1))" <"$0"; }
 
 usage() {
@@ -68,7 +67,10 @@ prefix=${platform#*/}.
 if [ -z "$help" ] && contains "$shared" admission; then
   case $(ls -lLd -- "$0") in
   ????------*) ;;
-  *) fail 1 "$0 contains a secret, but other accounts can access it; if it is on a USB stick, copy it to your home directory first; then run: chmod 600 $(quoted "$0")" ;;
+  *) # Joining spends the secret, whereas refusing would leave it valid.
+    chmod -- go-rwx "$0" 2>/dev/null || true # a USB stick may have no modes
+    printf 'fleet-join: warning: other accounts had access to the secret in %s; delete the file once the machine has joined\n' "$0" >&2
+    ;;
   esac
 fi
 for tool in tar gzip mktemp tail wc; do

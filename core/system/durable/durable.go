@@ -186,7 +186,10 @@ func ownerOf(st fs.FileInfo) int {
 // ReadPrivate reads a private file of at most "max" bytes. The path must name a regular file, not a symbolic
 // link. The file must be inaccessible to group and others, and must belong to this account or to root. Root
 // can also read a file that belongs to the owner of its directory.
-func ReadPrivate(path string, max int64) ([]byte, error) {
+func ReadPrivate(path string, max int64) ([]byte, error) { return readRegular(path, max, 0) }
+
+// readRegular is ReadPrivate for a file that may have the mode bits in mayGrant.
+func readRegular(path string, max int64, mayGrant fs.FileMode) ([]byte, error) {
 	f, err := os.OpenFile(path, os.O_RDONLY|syscall.O_NOFOLLOW|syscall.O_NONBLOCK, 0)
 	if errors.Is(err, syscall.ELOOP) {
 		return nil, fmt.Errorf("%s is a symbolic link, not a regular file", path)
@@ -195,7 +198,7 @@ func ReadPrivate(path string, max int64) ([]byte, error) {
 		return nil, err
 	}
 	defer f.Close()
-	return readPrivate(f, max, 0)
+	return readPrivate(f, max, mayGrant, 0)
 }
 
 // ReadSecret is like ReadPrivate, but for a user-supplied path. It also accepts a secret that is mounted into
@@ -211,16 +214,20 @@ func ReadSecret(path string, max int64) ([]byte, error) {
 		return nil, err
 	}
 	defer f.Close()
-	return readPrivate(f, max, 0o040)
+	return readPrivate(f, max, 0, 0o040)
 }
 
-// readPrivate checks and reads an open file. A root-owned file may also have the mode bits in rootMayGrant.
-func readPrivate(f *os.File, max int64, rootMayGrant fs.FileMode) ([]byte, error) {
+// ReadExposed is like ReadPrivate, but accepts any mode. It is for a secret that the caller is about to spend.
+func ReadExposed(path string, max int64) ([]byte, error) { return readRegular(path, max, 0o077) }
+
+// readPrivate checks and reads an open file, which may have the mode bits in mayGrant. A root-owned file may also have
+// those in rootMayGrant.
+func readPrivate(f *os.File, max int64, mayGrant, rootMayGrant fs.FileMode) ([]byte, error) {
 	st, err := f.Stat()
 	if err != nil {
 		return nil, err
 	}
-	path, forbidden := f.Name(), fs.FileMode(0o077)
+	path, forbidden := f.Name(), 0o077&^mayGrant
 	if ownerOf(st) == 0 {
 		forbidden &^= rootMayGrant
 	}
