@@ -12,6 +12,7 @@ import (
 	"os/exec"
 	"os/signal"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 	"time"
@@ -126,6 +127,7 @@ type enrolling struct {
 	doc      enrollDoc
 
 	admission       *join.Admission // nil without --admission
+	stopsAtLogout   *wire.Blocker   // set if lingering is still disabled
 	audienceKeySent bool            // the admitting person needs no fleet host audience
 }
 
@@ -225,6 +227,8 @@ func runEnroll(ctx context.Context, c *command.Call, opts enrollOptions, version
 	if err := e.switchManager(ctx); err != nil {
 		return err
 	}
+	stops := e.surviveLogout(ctx)
+	defer e.warnOfLogout(stops) // it must be the last thing on the screen
 	return e.printResult()
 }
 
@@ -417,6 +421,11 @@ func (e *enrolling) startService(ctx context.Context) error {
 	var reg wire.Registered
 	if err := json.Unmarshal(out, &reg); err != nil || reg.Schema != wire.SchemaRegistered {
 		return fmt.Errorf("cannot read the output of the service manager plugins: %.200q", out)
+	}
+	e.stopsAtLogout = reg.StopsAtLogout
+	if b := reg.StopsAtLogout; b != nil && e.lingerWithSudo(ctx, false) {
+		e.stopsAtLogout = nil
+		reg.Caveats = slices.DeleteFunc(reg.Caveats, func(caveat string) bool { return strings.HasPrefix(caveat, b.Detail) })
 	}
 	for _, w := range reg.Caveats {
 		e.Notef("%s", w)

@@ -26,6 +26,7 @@ func TestMinimalServer(t *testing.T) {
 		w.sh(h, "root", "mv /usr/local/bin/find /usr/bin/")
 	})
 	t.Run("lingering", func(t *testing.T) { w.as(t).checkLingering(h) })
+	t.Run("join script", func(t *testing.T) { w.as(t).checkJoinLingers(h) })
 	t.Run("reboot", func(t *testing.T) { w.as(t).checkStrandingReboot(h) })
 }
 
@@ -50,6 +51,23 @@ func (w *world) checkLingering(h *lab.Host) {
 	if r := w.run("fleet", "exec", "box", "--", "true"); r.exit != 0 || r.err != "" {
 		w.t.Errorf("want no warning, got %s", r)
 	}
+}
+
+// checkJoinLingers runs a bundle for mo's agent, first with a sudo that wants a password, and then with one that does not.
+func (w *world) checkJoinLingers(h *lab.Host) {
+	mo := console{w, h, "mo", dataGlob}
+	mo.gets("fleet-join.sh", signedBuild{})
+	w.typing("exec", "box", "--", "sh", "-c", "echo logged in; sleep 600").shows("logged in") // it keeps the user manager running
+	w.sh(h, "root", "rm /var/lib/systemd/linger/mo")
+	join := []string{"exec", "box", "--", "sh", "-c", "sh fleet-join.sh 2>&1"}
+	if said := w.must("fleet", join...); !strings.HasSuffix(said, "To fix this, run: sudo loginctl enable-linger mo\n") {
+		w.t.Errorf("want output that ends with the fix, got\n%s", said)
+	}
+	w.sh(h, "root", "echo 'mo ALL=(ALL) NOPASSWD: ALL' >/etc/sudoers.d/mo")
+	if said := w.must("fleet", join...); strings.Contains(said, "linger") {
+		w.t.Errorf("want no advice on lingering, got\n%s", said)
+	}
+	w.sh(h, "root", "test -e /var/lib/systemd/linger/mo")
 }
 
 // checkStrandingReboot ends with an agent that a unit of the administrator starts, which the probes do not see.

@@ -190,7 +190,7 @@ func RunBase(data string) string {
 // register registers the service and starts it, unless a person stopped it.
 func register(ctx context.Context, s *Service, version string, before *wire.ServiceRecord) (wire.Registered, error) {
 	r, err := s.Register(ctx, version, before)
-	doc := wire.Registered{Schema: wire.SchemaRegistered, Manager: r.Record.Manager, Unit: r.Record.Unit, Caveats: r.Caveats}
+	doc := wire.Registered{Schema: wire.SchemaRegistered, Manager: r.Record.Manager, Unit: r.Record.Unit, Caveats: r.Caveats, StopsAtLogout: r.StopsAtLogout}
 	if err != nil {
 		return doc, err
 	}

@@ -42,4 +42,6 @@ type Registered struct {
 	Unit    string   `json:"unit"`
 	Caveats []string `json:"caveats"` // limitations of this service that the person should know about
 	Stopped bool     `json:"stopped"` // the service was not started, because a person had stopped the agent
+	// StopsAtLogout is set if the account is not allowed to enable lingering. One of the caveats starts with its detail.
+	StopsAtLogout *Blocker `json:"stops_at_logout,omitempty"`
 }

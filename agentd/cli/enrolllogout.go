@@ -1,0 +1,74 @@
+package cli
+
+import (
+	"cmp"
+	"context"
+	"os"
+	"os/exec"
+	"slices"
+	"strconv"
+	"syscall"
+	"time"
+
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/agentpath"
+)
+
+const (
+	// sudoWithin keeps an unanswered prompt from blocking the enrollment.
+	sudoWithin = 3 * time.Minute
+	// probeWithin limits the wait for the agent's probes.
+	probeWithin = 15 * time.Second
+)
+
+// lingerWithSudo enables lingering as root, which is the only way without polkit. It reports whether that worked.
+func (e *enrolling) lingerWithSudo(ctx context.Context, mayPrompt bool) bool {
+	ctx, cancel := context.WithTimeout(ctx, sudoWithin)
+	defer cancel()
+	cmd := exec.CommandContext(ctx, "sudo", "loginctl", "enable-linger", strconv.Itoa(e.account.UID))
+	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) } // sudo then restores the terminal
+	cmd.WaitDelay = 5 * time.Second
+	switch {
+	case cmd.Err != nil:
+		return false
+	case mayPrompt:
+		e.Notef("To keep the agent and its sessions running after you log out, fleet must enable lingering as root. Press Ctrl-C to skip that.")
+		cmd.Stdin = os.Stdin
+		cmd.Stderr = os.Stderr
+	default:
+		cmd.Args = slices.Insert(cmd.Args, 1, "-n")
+	}
+	return cmd.Run() == nil
+}
+
+// surviveLogout asks for the sudo password if lingering needs it. It returns the reason why the agent will still stop at
+// the account's last logout, or nil.
+func (e *enrolling) surviveLogout(ctx context.Context) *wire.Blocker {
+	if e.stopsAtLogout != nil {
+		mayPrompt := e.Interactive() && !e.WantsJSON()
+		if !mayPrompt || !e.lingerWithSudo(ctx, true) {
+			return e.stopsAtLogout
+		}
+	}
+	if e.scope == agentpath.System {
+		return nil
+	}
+	// The probes find the causes that lingering does not fix. Running them also clears the agent's own blocker.
+	ctx, cancel := context.WithTimeout(ctx, probeWithin)
+	defer cancel()
+	var st wire.AgentStatus
+	newLocal(e.dirs.Runtime).call(ctx, "POST", wire.PathProbe, nil, &st) // after a failure, fleet still shows the blocker
+	return cmp.Or(wire.FindBlocker(st.Blockers, wire.CodeLingerDisabled), wire.FindBlocker(st.Blockers, wire.CodeLoginBound))
+}
+
+// warnOfLogout prints a result of surviveLogout, which can be nil.
+func (e *enrolling) warnOfLogout(b *wire.Blocker) {
+	if b == nil {
+		return
+	}
+	e.Notef("warning: %s", b.Detail)
+	if b.Remedy != "" {
+		e.Notef("To fix this, run: %s", fault.ExplainHost(b.Remedy))
+	}
+}
