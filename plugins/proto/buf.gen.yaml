@@ -3,9 +3,9 @@ version: v2
 managed:
   enabled: false
 plugins:
-  - local: ["go", "tool", "-modfile=../../.ci/tools.mod", "protoc-gen-go"]
+  - local: ["go", "tool", "-modfile=tools.mod", "protoc-gen-go"]
     out: .
     opt: paths=source_relative
-  - local: ["go", "tool", "-modfile=../../.ci/tools.mod", "protoc-gen-go-grpc"]
+  - local: ["go", "tool", "-modfile=tools.mod", "protoc-gen-go-grpc"]
     out: .
     opt: paths=source_relative

@@ -4,11 +4,12 @@
 #
 # Compiling buf takes minutes. A successful run therefore writes the checksums of its input and output to generated.sum,
 # and `generate.sh --check` only verifies that none of these files has changed since.
+# buf has its own tools.mod, because it needs a newer Go than the rest of the project.
 set -eu
 cd "$(dirname "$0")"
-buf() { go tool -modfile=../../.ci/tools.mod buf "$@"; }
+buf() { go tool -modfile=tools.mod buf "$@"; }
 checksums() {
-	grep -E 'bufbuild/buf v|protoc-gen-go-grpc v|google.golang.org/protobuf v' ../../.ci/tools.mod | awk '{print $1, $2}'
+	grep -E 'bufbuild/buf v|protoc-gen-go-grpc v|google.golang.org/protobuf v' tools.mod | awk '{print $1, $2}'
 	find buf.yaml buf.gen.yaml released.binpb fleet -type f | LC_ALL=C sort | xargs sha256sum
 }
 if [ "${1-}" = --check ]; then
