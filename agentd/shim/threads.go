@@ -7,8 +7,8 @@ import (
 
 // TaskLimitHint is the advice for a command that cannot start because a limit on processes and threads is reached.
 // None of its commands needs a new process on the machine.
-const TaskLimitHint = "if a job uses too many processes or threads, find it with `fleet sessions MACHINE` or `fleet order ls --state running`, " +
-	"and stop it with `fleet kill MACHINE SESSION` or `fleet order cancel --running ORDER`"
+const TaskLimitHint = "a job may be using too many processes or threads; find it with fleet sessions MACHINE or fleet order ls --state running, " +
+	"and stop it with fleet kill or fleet order cancel --running"
 
 // spareThreads is how many threads can be in system calls at once, besides the one that runs Go code.
 const spareThreads = 3

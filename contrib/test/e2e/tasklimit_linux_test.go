@@ -36,7 +36,7 @@ func TestJobAtTaskLimitRunsUntilUserStopsIt(t *testing.T) { // R34
 	hog := w.detach("box", forkForever)
 	w.nothing(h, "root", atLimit)
 	w.poll("the hint", func() error { // a task can be free for a moment
-		if r := w.run("fleet", "exec", "box", "--", "true"); !strings.Contains(r.err, "fleet kill box SESSION") {
+		if r := w.run("fleet", "exec", "box", "--", "true"); !strings.Contains(r.err, "fleet sessions box") {
 			return fmt.Errorf("got %s", r)
 		}
 		return nil
