@@ -8,8 +8,9 @@ const (
 	// firstWindow and minWindow are in bytes.
 	firstWindow = 32 << 10
 	minWindow   = 4 << 10
-	// maxGrowth limits the factor by which a window grows in one round trip.
-	maxGrowth = 3
+	// A window grows by at most these factors in one round trip, before and after it has first caused a queue.
+	firstGrowth = 3
+	laterGrowth = 2
 	// drainEvery is how often a lane lets its queue run empty, to measure the round trip without it. All lanes and copies do so
 	// at the same wall-clock times, so that none takes another's queue for distance.
 	drainEvery = 10 * time.Second
@@ -22,6 +23,7 @@ const (
 // window limits a lane's bytes in flight to what the link carries in one round trip plus queueTarget.
 type window struct {
 	size            int64
+	hasQueued       bool
 	sent, confirmed int64
 	writes          []timedWrite  // the unconfirmed ones
 	period          time.Time     // the interval of drainEvery to which `base` belongs
@@ -80,13 +82,19 @@ func (w *window) resize(inFlight int64, took time.Duration) {
 	if w.base == 0 || took < w.base {
 		w.base = took
 	}
-	fitting := int64(float64(inFlight) * min(float64(w.base+queueTarget)/float64(took), maxGrowth))
+	growth := int64(firstGrowth)
+	if w.hasQueued {
+		growth = laterGrowth
+	}
+	fitting := int64(float64(inFlight) * min(float64(w.base+queueTarget)/float64(took), float64(growth)))
 	switch queued := took - w.base; {
 	case queued < queueTarget/4: // the link has room to spare
-		w.size = max(w.size, maxGrowth*inFlight)
+		w.size = max(w.size, growth*inFlight)
+		return
 	case queued < queueTarget:
 		w.size = max(w.size, fitting)
 	default:
 		w.size = max(minWindow, fitting)
 	}
+	w.hasQueued = true
 }
