@@ -13,6 +13,7 @@ import (
 
 	"fleet.example/fleet/contrib/test/lab"
 	"fleet.example/fleet/contrib/test/released"
+	"fleet.example/fleet/core/fault"
 )
 
 // TestUpgradedServerNeedsOnlyPort443 sets up a server with the latest release, and upgrades it with fleet setup.
@@ -31,12 +32,17 @@ func TestUpgradedServerNeedsOnlyPort443(t *testing.T) {
 	}
 	login := []string{"setup", "dana@" + server.Addr(), "-i", w.lab.KeyPath(), "--fingerprint", w.fingerprint(server)}
 	setup := func(flags ...string) []string { return slices.Concat(login, flags) }
+	w.fails(fault.NotFound, "no plane to upgrade", setup("--upgrade", "--yes")...)
 	w.withPrograms(old).shows("The server is ready", setup("--yes")...)
 
 	w.checkUpgradeNeedsConsent(server, setup)
 	w.checkUpgrade(server, setup)
 	t.Run("only port 443", func(t *testing.T) { w.as(t).checkOnlyPort443(server, kiosk) })
 	t.Run("signals", func(t *testing.T) { w.as(t).checkInterruptedSetup(server) })
+
+	w.sh(server, "root", "systemctl disable --now planed depotd")
+	w.onNewWorkstation().fails(fault.Refused, "stopped and disabled", setup("--upgrade")...)
+	w.sh(server, "root", "! systemctl is-active planed && systemctl enable --now planed depotd")
 
 	w.sh(server, "root", packageServer)
 	w.fails(9, "sudo apt install ./fleet-plane_", setup("--upgrade")...)

@@ -190,7 +190,10 @@ func (s *setup) prepareServer(ctx context.Context, e *installenv.Env, request in
 	}
 	s.record, err = planehost.OpenRecord(s.stateDir, s.found)
 	switch {
-	case s.upgrade && s.found.URL != "" && fault.CodeOf(err) == wire.CodeConflict:
+	case s.upgrade && s.found.URL == "":
+		return fault.New(fault.NotFound, wire.CodeNotFound, "the host has no plane to upgrade").
+			WithHint("check the host name; to set up a new server, omit --upgrade")
+	case s.upgrade && fault.CodeOf(err) == wire.CodeConflict:
 		return s.upgradeOnly(ctx, e)
 	case err != nil:
 		return err

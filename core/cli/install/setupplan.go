@@ -118,7 +118,10 @@ func (s *setup) checkReachable(ctx context.Context) error {
 	urls := []string{s.record.URL, s.record.DepotURL}
 	planeHost, planePort := planehost.SplitURL(s.record.URL)
 	if depotHost, _ := planehost.SplitURL(s.record.DepotURL); depotHost == planeHost && planePort == planehost.HTTPSPort {
-		urls = urls[:1] // the plane's port also leads to the depot
+		// The plane's port also leads to the depot, but an older planed may not support that.
+		if installed, err := s.host.Installation(ctx, s.found); err == nil && !artifact.Newer(s.call.Version, installed.PlanedVersion) {
+			urls = urls[:1]
+		}
 	}
 	failures := make([]error, len(urls))
 	var wg sync.WaitGroup

@@ -16,10 +16,11 @@ type Installation struct {
 	PlanedVersion, DepotdVersion string
 	DepotURL                     string
 
-	planed  string // its path
-	source  string // what installed the programs: "setup", a package manager, or "" if that is unknown
-	stopped bool   // a service is not running, as after a power cut during an upgrade
-	exposed string // a part of the upload directory's path that another account can change
+	planed   string // its path
+	source   string // what installed the programs: "setup", a package manager, or "" if that is unknown
+	stopped  bool   // a service is not running, as after a power cut during an upgrade
+	disabled bool   // an administrator has stopped and disabled the plane, as on the old host after a move
+	exposed  string // a part of the upload directory's path that another account can change
 }
 
 // installationScript prints lines of a name and a value. $1 is the path of planed.
@@ -36,6 +37,7 @@ elif rpm -qf "$1" >/dev/null 2>&1; then
   if command -v zypper >/dev/null; then echo source zypper; else echo source dnf; fi
 fi
 { systemctl -q is-active planed && systemctl -q is-active depotd; } || echo stopped
+systemctl -q is-active planed || systemctl -q is-enabled planed || echo disabled
 refuse_exposed "$programs"`
 
 // Installation examines the programs of a host that has a plane.
@@ -60,6 +62,8 @@ func (h Host) Installation(ctx context.Context, s State) (Installation, error) {
 			in.source = value
 		case "stopped":
 			in.stopped = true
+		case "disabled":
+			in.disabled = true
 		case "exposed":
 			in.exposed = value
 		}
@@ -73,6 +77,10 @@ func (in Installation) CheckReplaceable() error {
 	case "setup":
 		if in.exposed != "" {
 			return errExposed(in.exposed)
+		}
+		if in.disabled {
+			return fault.New(fault.Refused, wire.CodeConflict, "the server's plane is stopped and disabled, and an upgrade would start it").
+				WithHint("if it should run, first run on the server: sudo systemctl enable --now planed depotd")
 		}
 		return nil
 	case "apt":
