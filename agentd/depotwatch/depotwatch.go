@@ -45,6 +45,7 @@ type Watcher struct {
 
 	suspected chan struct{}
 	mu        sync.Mutex
+	latest    string  // the URL of the newest order's depot, or ""
 	outage    *outage // nil without a suspicion
 	warning   *wire.Blocker
 }
@@ -74,6 +75,7 @@ func (w *Watcher) Note(at depot.Location, err error) { w.record(at, err, nil) }
 func (w *Watcher) Retry(at depot.Location) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
+	w.latest = at.URL
 	if w.outage != nil {
 		w.outage.depot = at
 		w.outage.pause = 0
@@ -96,6 +98,7 @@ func (w *Watcher) record(at depot.Location, err error, probed *outage) {
 		if depot.ProxyForbids(err) || (probed.probes >= warnAfterProbes && time.Since(probed.began) >= warnAfter) {
 			w.warning = warningFor(at, err)
 		}
+	case w.latest != "" && at.URL != w.latest: // an old upload to a depot that the team has left
 	case errors.Is(err, depot.ErrUnreachable):
 		w.suspect(at)
 		if depot.ProxyForbids(err) {

@@ -111,3 +111,19 @@ func TestNewWorkSkipsThePause(t *testing.T) {
 		}
 	})
 }
+
+func TestFormerDepotCausesNoWarning(t *testing.T) {
+	for failing, wantWarning := range map[string]bool{"https://former.invalid": false, "https://current.invalid": true} {
+		synctest.Test(t, func(t *testing.T) {
+			m := failingFor(t, 24*time.Hour, 0)
+			current := depot.Location{URL: "https://current.invalid"}
+			m.Retry(current)
+			m.Note(current, nil)
+			m.Note(depot.Location{URL: failing}, depot.ErrUnreachable)
+			time.Sleep(time.Hour)
+			if got := m.Warning(); (got != nil) != wantWarning {
+				t.Errorf("after a failure at %s, the warning is %v", failing, got)
+			}
+		})
+	}
+}
