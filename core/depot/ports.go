@@ -145,8 +145,10 @@ func (d *portDialer) race(ctx context.Context, own, plane *portAttempt) *portAtt
 		return result
 	}
 	if result == own && errors.Is(own.err, syscall.ECONNREFUSED) {
-		giveUp := time.AfterFunc(d.history.patience(afterRefusal), func() {
+		patience := d.history.patience(afterRefusal)
+		giveUp := time.AfterFunc(patience, func() {
 			if plane.opened.Load() == nil {
+				d.history.took.Store(int64(patience)) // a firewall on a slow link refuses too, so wait longer next time
 				cancel()
 			}
 		})

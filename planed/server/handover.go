@@ -14,6 +14,8 @@ import (
 // errHandedOver ends the plane's side of a handshake that the depot continues.
 var errHandedOver = errors.New("handed over to the depot")
 
+var errHandover = errors.New("cannot hand the connection over to the depot")
+
 // greet is the tls.Config.GetConfigForClient hook of the public listener. It passes the depot's clients on to the depot, and
 // queues all others for a handshake.
 func (s *Server) greet(hello *tls.ClientHelloInfo) (*tls.Config, error) {
@@ -27,7 +29,7 @@ func (s *Server) greet(hello *tls.ClientHelloInfo) (*tls.Config, error) {
 		return nil, errors.ErrUnsupported
 	}
 	if err := handover.Send(handover.Socket, tcp, d.takeHello()); err != nil {
-		return nil, fmt.Errorf("cannot hand the connection over to the depot: %w", err)
+		return nil, fmt.Errorf("%w: %w", errHandover, err)
 	}
 	return nil, errHandedOver
 }

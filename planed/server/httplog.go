@@ -8,14 +8,15 @@ import (
 	"github.com/hashicorp/go-hclog"
 )
 
-// oldTLSEvery limits the warnings about old versions of TLS, because anybody can cause them.
-const oldTLSEvery = time.Hour
+// warnEvery limits each kind of warning, because anyone can cause them.
+const warnEvery = time.Hour
 
 // httpLog receives the log lines of net/http, with addresses already removed. Most of these lines
 // report a client that closed its connection.
 type httpLog struct {
-	log    hclog.Logger
-	oldTLS atomic.Pointer[time.Time] // when the last warning about an old version of TLS was logged
+	log      hclog.Logger
+	oldTLS   atomic.Pointer[time.Time] // when the last warning about an old version of TLS was logged
+	handover atomic.Pointer[time.Time] // likewise for a failed handover
 }
 
 func (h *httpLog) Write(p []byte) (int, error) {
@@ -23,18 +24,20 @@ func (h *httpLog) Write(p []byte) (int, error) {
 	switch {
 	case strings.Contains(line, "panic"):
 		h.log.Error("a request failed", "error", line)
-	case strings.Contains(line, "client offered only unsupported versions") && h.oldTLSDue():
+	case strings.Contains(line, "client offered only unsupported versions") && isDue(&h.oldTLS):
 		h.log.Warn("refused a client that does not offer TLS 1.3", "hint", "if nginx is in front of the plane, add: proxy_ssl_protocols TLSv1.3;")
+	case strings.Contains(line, errHandover.Error()) && isDue(&h.handover):
+		h.log.Warn("a client cannot reach the depot through this port", "error", line, "hint", "check that depotd is running with its current unit")
 	default:
 		h.log.Debug("http", "event", line)
 	}
 	return len(p), nil
 }
 
-func (h *httpLog) oldTLSDue() bool {
-	last := h.oldTLS.Load()
-	if last != nil && time.Since(*last) < oldTLSEvery {
+func isDue(warned *atomic.Pointer[time.Time]) bool {
+	last := warned.Load()
+	if last != nil && time.Since(*last) < warnEvery {
 		return false
 	}
-	return h.oldTLS.CompareAndSwap(last, new(time.Now()))
+	return warned.CompareAndSwap(last, new(time.Now()))
 }
