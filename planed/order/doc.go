@@ -23,7 +23,7 @@
 //   - The plane can be wrong about how an order ended, for example after a restore from a backup. A
 //     report from the machine then corrects the outcome (see Order.final).
 //
-// # Invariants of a batch
+// # Invariants of a batch (R42)
 //
 //   - A waiting order is handed out only if its batch is not closed and Batch.Gate is empty. The same transaction adds
 //     the order to Batch.ClaimedOrders, so two claims cannot take one place.

@@ -6,6 +6,7 @@ import (
 	"fleet.example/fleet/core/cli/support/batchcmd"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/invocation/factory"
 )
 
@@ -26,7 +27,7 @@ func (opts *runOptions) offerToFollow(ctx context.Context, c *factory.Call, clie
 		return false, err
 	}
 	if !follow {
-		return false, fault.New(fault.Refused, "not_confirmed", "nothing was submitted").WithHint("to start a second batch anyway, add --yes")
+		return false, fault.New(fault.Refused, "not_confirmed", "nothing was submitted").WithSteps(remedy.Fix("to start a second batch anyway, add --yes"))
 	}
 	if len(opts.fetch) > 0 {
 		defer noteFetch(ctx, c.Call, client, twin)

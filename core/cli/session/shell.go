@@ -27,7 +27,7 @@ func shellCommand(via reach.Reach) *command.Command {
 	return &command.Command{
 		Name:    "shell",
 		Args:    "MACHINE",
-		Summary: "open a login shell; fleet ssh MACHINE [CMD] works like ssh",
+		Summary: "open a login shell; fleet ssh also runs commands, as ssh does",
 		Help:    "To detach, press Ctrl-\\ or close the window. The shell keeps running. To reattach, repeat the command with the same --name, or use fleet attach; see its help for details. Without a terminal, the shell reads commands from standard input. fleet exits with the shell's exit code.",
 		Min:     1, Max: 1,
 		Positional:  []*string{&opts.machine},
