@@ -15,7 +15,7 @@ import (
 	build "fleet.example/fleet/contrib/test/programs"
 )
 
-// TestFirstReleaseRefusesLogWithRemovedEntries checks what docs/guides/upgrading.md says about `planed
+// TestFirstReleaseRefusesLogWithRemovedEntries checks what docs/reference/compatibility.md says about `planed
 // audit prune`: after it, the fleet of the first release cannot verify the audit log, and its
 // planed refuses to open the store.
 func TestFirstReleaseRefusesLogWithRemovedEntries(t *testing.T) {
