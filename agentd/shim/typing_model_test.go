@@ -357,6 +357,10 @@ func (m *typingRun) ConnState(context.Context) wire.ConnState {
 }
 
 func (m *typingRun) Dial(context.Context) (net.Conn, error) {
+	time.Sleep(time.Nanosecond)
+	m.mu.Lock()
+	m.abandonedAt = time.Now() // the mux replaces another connection before this one succeeds
+	m.mu.Unlock()
 	client, near := net.Pipe()
 	m.wg.Go(func() {
 		defer near.Close()

@@ -337,6 +337,7 @@ func (c *Client) follow(ctx context.Context, s *Stream, id string, f *follower) 
 		}
 		f.connected(false)
 		f.notice("connection lost (" + err.Error() + "), reconnecting")
+		f.askWhyEnded(ctx, c.dialer)
 		useless := !f.use || (f.at == at && time.Since(begun) < usefulAfter)
 		switch {
 		case !useless:
@@ -361,9 +362,7 @@ func (c *Client) follow(ctx context.Context, s *Stream, id string, f *follower) 
 			return nil, f.at, err
 		}
 		f.reconnected = true
-		if f.Keyboard != nil {
-			f.previous.abandonedAt = StateOf(ctx, c.dialer).AbandonedAt
-		}
+		f.askWhyEnded(ctx, c.dialer)
 		f.notice("reconnected")
 	}
 }

@@ -1,6 +1,7 @@
 package agentclient
 
 import (
+	"context"
 	"strings"
 	"time"
 
@@ -33,13 +34,20 @@ type Keyboard struct {
 // endedConn holds the wall-clock times of a connection that has ended.
 type endedConn struct {
 	began, silentSince, ended time.Time
-	abandonedAt               time.Time // see wire.ConnState
+	wasAbandoned              bool // see wire.ConnState
 }
 
 // onlyStalled reports whether fleet itself ended the connection, and has a new one after a short silence.
 func (c endedConn) onlyStalled() bool {
-	wasAbandoned := c.abandonedAt.After(c.began) && !c.abandonedAt.After(c.ended)
-	return wasAbandoned && time.Since(c.silentSince) < frame.MaxStall
+	return c.wasAbandoned && time.Since(c.silentSince) < frame.MaxStall
+}
+
+// askWhyEnded is called before and after a reconnect, which can either record the mux's answer or overwrite it.
+func (f *follower) askWhyEnded(ctx context.Context, d Dialer) {
+	if c := &f.previous; f.Keyboard != nil && !c.wasAbandoned {
+		at := StateOf(ctx, d).AbandonedAt
+		c.wasAbandoned = at.After(c.began) && !at.After(c.ended)
+	}
 }
 
 const (

@@ -14,7 +14,7 @@ const (
 	probeAfter = 2 * time.Second
 	// lostAfter is how long after the key the client reports a lost connection.
 	lostAfter = 8 * time.Second
-	// sleptAfter is how long after the last frame a running client has certainly sent a heartbeat.
+	// sleptAfter is the time within which a running client has certainly sent a heartbeat.
 	sleptAfter = frame.Heartbeat + 5*time.Second
 )
 
@@ -41,8 +41,8 @@ type keyWatch struct {
 
 	mu          sync.Mutex
 	state       keyState
-	busy        bool // a frame is being written to the terminal, which can block
-	heardAt     time.Time
+	busy        bool      // a frame is being written to the terminal, which can block
+	awakeAt     time.Time // the last frame, key or heartbeat
 	silentSince time.Time // when an answer became due; zero if none is
 	slept       bool      // this computer has slept since the last frame
 }
@@ -55,7 +55,7 @@ func newKeyWatch(f *follower) *keyWatch {
 		return nil
 	}
 	now := wallClock()
-	w := &keyWatch{f: f, began: now, heardAt: now, timer: time.NewTimer(probeAfter)}
+	w := &keyWatch{f: f, began: now, awakeAt: now, timer: time.NewTimer(probeAfter)}
 	w.timer.Stop()
 	return w
 }
@@ -85,19 +85,22 @@ func (w *keyWatch) noteIdle() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.busy = false
-	w.heardAt = wallClock()
+	w.awakeAt = wallClock()
 }
 
 // expectAnswer starts measuring a silence. The caller holds the mutex.
 func (w *keyWatch) expectAnswer() {
-	if w.busy || !w.silentSince.IsZero() {
+	if w.busy {
 		return
 	}
-	w.silentSince = wallClock()
-	if w.silentSince.Sub(w.heardAt) > sleptAfter {
+	now := wallClock()
+	if now.Sub(w.awakeAt) > sleptAfter {
 		w.slept = true
-		w.silentSince = w.heardAt
+		w.silentSince = w.awakeAt
+	} else if w.silentSince.IsZero() {
+		w.silentSince = now
 	}
+	w.awakeAt = now
 }
 
 // appendHeartbeat asks for an answer, so that an idle session is not mistaken for a silent connection.

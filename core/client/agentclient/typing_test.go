@@ -20,6 +20,8 @@ func TestKeyAfterSleepNeedsNewConnection(t *testing.T) { // R34
 	}{
 		"idle":                 {events{idle}, nil},
 		"stalled":              {events{idle, heartbeat, idle}, nil},
+		"long stall":           {events{heartbeat, idle, heartbeat, idle, heartbeat, idle}, nil},
+		"asleep, answer due":   {events{heartbeat, night}, errSlept},
 		"asleep":               {events{night}, errSlept},
 		"awake, no answer yet": {events{night, heartbeat}, errSlept},
 		"awake and answered":   {events{night, heartbeat, output, shown}, nil},
