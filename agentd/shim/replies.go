@@ -8,7 +8,7 @@ import (
 )
 
 // Every attached window answers a program's queries, and the program would take a second answer for keys. The window that last
-// typed or attached therefore answers alone.
+// typed or attached therefore answers alone, unless it fails to.
 //
 // The invariant: the session host drops input only if it has the form of a reply that this window still owes. Shift-F3 looks
 // like a cursor report, so it is a key at any other time.
@@ -18,16 +18,27 @@ const (
 	maxOwed = 512
 	// maxCutReply limits the start of a reply that waits for its end, in bytes.
 	maxCutReply = 64 << 10
+	// replyPatience is how long the chosen window can lag behind another window's reply.
+	replyPatience = time.Second
 )
+
+// sharedQuery is a query that several windows received. input.mu guards it.
+type sharedQuery struct {
+	query
+	s        *session
+	answerer *replyFilter // nil once the program needs no reply
+	spare    string       // another window's reply
+}
 
 // replyFilter removes one writer's surplus replies. It outlives a connection, as unsent replies do. input.mu guards it.
 type replyFilter struct {
-	activeAt time.Time // when the user last typed or attached
-	owed     []query
-	cut      []byte
+	activeAt  time.Time // when the user last typed or attached
+	owed      []*sharedQuery
+	chosenFor []*sharedQuery // in order, including those that it has answered or missed
+	cut       []byte
 }
 
-// chooseAnswerer makes all windows but one owe their reply to a query. The caller holds session.mu.
+// chooseAnswerer decides whose reply to a query reaches the program. The caller holds session.mu.
 func (s *session) chooseAnswerer(q query) {
 	s.input.mu.Lock()
 	defer s.input.mu.Unlock()
@@ -43,11 +54,34 @@ func (s *session) chooseAnswerer(q query) {
 			answerer = c
 		}
 	}
+	if answerer == nil || len(windows) == 1 {
+		return
+	}
+	shared := &sharedQuery{query: q, s: s, answerer: &answerer.writer.replies}
+	shared.addTo(&shared.answerer.chosenFor)
 	for _, c := range windows {
-		if answerer != nil && c != answerer {
-			owed := &c.writer.replies.owed
-			*owed = append((*owed)[max(len(*owed)+1-maxOwed, 0):], q)
+		shared.addTo(&c.writer.replies.owed)
+	}
+}
+
+func (q *sharedQuery) addTo(list *[]*sharedQuery) {
+	*list = append((*list)[max(len(*list)+1-maxOwed, 0):], q)
+}
+
+// useSpare replaces the chosen window if it has not answered q. It settles the earlier queries too, to keep the replies in order.
+func (q *sharedQuery) useSpare() {
+	q.s.input.mu.Lock()
+	defer q.s.input.mu.Unlock()
+	late := q.answerer
+	if late == nil {
+		return
+	}
+	late.activeAt = time.Time{}
+	for _, earlier := range late.chosenFor[:slices.Index(late.chosenFor, q)+1] {
+		if earlier.answerer != nil && earlier.spare != "" {
+			q.s.standIn.send(report{text: earlier.spare})
 		}
+		earlier.answerer = nil
 	}
 }
 
@@ -66,7 +100,7 @@ func (c *conn) forgiveReplies(from, to int64) {
 	c.s.input.mu.Lock()
 	defer c.s.input.mu.Unlock()
 	f := &c.writer.replies
-	f.owed = slices.DeleteFunc(f.owed, func(q query) bool { return q.end > from && q.end <= to })
+	f.owed = slices.DeleteFunc(f.owed, func(q *sharedQuery) bool { return q.end > from && q.end <= to })
 }
 
 // filter returns the input for the program, in a new slice.
@@ -74,9 +108,16 @@ func (f *replyFilter) filter(input []byte) []byte {
 	input = append(f.cut, input...)
 	f.cut = nil
 	for at := 0; at < len(input) && len(f.owed) > 0; {
-		size, isCut := f.takeReply(input[at:])
+		q, size, isCut := f.takeReply(input[at:])
 		switch {
+		case size > 0 && q.answerer == f:
+			q.answerer = nil
+			at += size
 		case size > 0:
+			if q.isUniversal() { // the chosen terminal may ignore any other query
+				q.spare = string(input[at : at+size])
+				time.AfterFunc(replyPatience, q.useSpare)
+			}
 			input = slices.Delete(input, at, at+size)
 		case isCut && len(input)-at <= maxCutReply:
 			f.cut = slices.Clone(input[at:])
@@ -92,17 +133,17 @@ func (f *replyFilter) filter(input []byte) []byte {
 }
 
 // takeReply settles the oldest query that the start of the input answers. See ansi.Query.Reply for the results.
-func (f *replyFilter) takeReply(input []byte) (size int, isCut bool) {
+func (f *replyFilter) takeReply(input []byte) (_ *sharedQuery, size int, isCut bool) {
 	if input[0] != ansi.Escape {
-		return 0, false
+		return nil, 0, false
 	}
 	for i, q := range f.owed {
 		size, mayBe := q.kind.Reply(input)
 		if size > 0 {
 			f.owed = slices.Delete(f.owed, i, i+1)
-			return size, false
+			return q, size, false
 		}
 		isCut = isCut || mayBe
 	}
-	return 0, isCut
+	return nil, 0, isCut
 }

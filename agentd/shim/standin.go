@@ -32,6 +32,9 @@ type query struct {
 	end  int64
 }
 
+// isUniversal reports whether every terminal answers q, so that programs wait for the reply.
+func (q query) isUniversal() bool { return q.kind == ansi.CursorQuery || q.kind.FixedAnswer() != "" }
+
 // report is input for the program: `text`, or else the cursor's position after the output up to `at`.
 type report struct {
 	text string
@@ -127,7 +130,7 @@ func (s *session) answer(q query) {
 		}
 	case st.expectsClient || s.hasUserBefore(q.end):
 		s.chooseAnswerer(q)
-	case q.kind == ansi.CursorQuery || q.kind.FixedAnswer() != "":
+	case q.isUniversal():
 		for c := range s.conns {
 			if c.isInteractive() && c.away.Load() { // if it returns, it reconnects and strips the query
 				c.nc.Close()

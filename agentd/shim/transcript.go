@@ -207,6 +207,7 @@ func (c *conn) appendTranscript(b []byte, from, end int64) (frames []byte, next 
 		text = t.Snapshot()
 	}
 	b, skip := t.appendFrames(b, from, text)
+	c.forgiveReplies(from, skip.To)
 	c.s.terminal.requestSave()
 	c.outbox.lock <- struct{}{}
 	defer func() { <-c.outbox.lock }()
