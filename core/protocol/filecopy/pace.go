@@ -47,12 +47,12 @@ func (w pacedWriter) Write(p []byte) (written int, err error) {
 func (l *lane) awaitRoom(want int) (int, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	deadline := time.Now().Add(2 * stallTimeout)
-	for l.err == nil && !l.ended && l.pacing.Yields.Load() {
+	began := time.Now()
+	for l.err == nil && !l.ended && l.pacing.Yields.Load() && time.Now().After(l.window.liftedUntil) {
 		if n := l.window.reserve(want, time.Now()); n > 0 {
 			return n, nil
 		}
-		if time.Now().After(deadline) {
+		if min(time.Since(began), time.Since(l.window.advancedAt)) > 2*stallTimeout {
 			return 0, os.ErrDeadlineExceeded
 		}
 		recheck := time.AfterFunc(confirmEvery, l.wake) // time alone can make room

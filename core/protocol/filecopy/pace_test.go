@@ -58,7 +58,7 @@ func (b *bottleneck) carry(wg *sync.WaitGroup, from, to net.Conn) {
 }
 
 // flood sends frames over the link until the context ends.
-func (b *bottleneck) flood(ctx context.Context, wg *sync.WaitGroup, atReceiver *Pacing) {
+func (b *bottleneck) flood(ctx context.Context, wg *sync.WaitGroup, atReceiver *Pacing) *lane {
 	near, entry := net.Pipe()
 	exit, far := net.Pipe()
 	back := &bottleneck{perSecond: b.perSecond, oneWay: b.oneWay}
@@ -78,6 +78,7 @@ func (b *bottleneck) flood(ctx context.Context, wg *sync.WaitGroup, atReceiver *
 		for sender.put(func(b []byte) []byte { return appendRaw(b, Block, block) }) == nil {
 		}
 	})
+	return sender
 }
 
 func TestYieldingCopyFillsLinkButNotItsQueue(t *testing.T) { // R32
@@ -121,6 +122,52 @@ func TestYieldingCopyFillsLinkButNotItsQueue(t *testing.T) { // R32
 				t.Logf("%s: used %.0f%% of the link, and queued up to %v", name, 100*used, link.longest)
 				if isShort := link.longest < 450*ms; used < 0.9 || isShort != c.later {
 					t.Errorf("%s: want 90%% of the link, and a short queue: %t", name, c.later)
+				}
+			})
+		})
+	}
+}
+
+func TestYieldingCopyKeepsMoving(t *testing.T) {
+	for name, c := range map[string]struct {
+		perSecond float64
+		other     *Pacing
+		share     float64
+	}{
+		"beside unpaced traffic":    {250e3, NewPacing(false), 0.25},
+		"behind its own long queue": {10e3, nil, 0.8},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			var wg sync.WaitGroup
+			defer wg.Wait()
+			ctx, cancel := context.WithCancel(t.Context())
+			defer cancel()
+			link := &bottleneck{perSecond: c.perSecond, oneWay: 25 * time.Millisecond}
+			pacing := NewPacing(false)
+			sender := link.flood(ctx, &wg, pacing)
+			if c.other != nil {
+				link.flood(ctx, &wg, c.other)
+			}
+			time.Sleep(time.Second)
+			pacing.Yields.Store(true)
+			const phase = 5 * retryEvery
+			time.Sleep(phase)
+			sender.mu.Lock()
+			share := float64(sender.window.confirmed) / c.perSecond / phase.Seconds()
+			t.Logf("%s: used %.0f%% of the link", name, 100*share)
+			if share < c.share || sender.err != nil {
+				t.Errorf("%s: error %v; want %.0f%% of the link", name, sender.err, 100*c.share)
+			}
+			sender.mu.Unlock()
+			if c.other != nil {
+				c.other.Yields.Store(true)
+			}
+			time.Sleep(2 * retryEvery)
+			link.locked(func() { link.longest = 0 })
+			time.Sleep(drainEvery)
+			link.locked(func() {
+				if link.longest > time.Second {
+					t.Errorf("%s: still queues %v once all traffic yields", name, link.longest)
 				}
 			})
 		})

@@ -16,6 +16,10 @@ const (
 	drainEvery = 10 * time.Second
 	// maxDrain limits how long a lane waits for the others.
 	maxDrain = time.Second
+	// If the round trip exceeds maxBase after two drains in a row, unpaced traffic fills the link, and yielding only starves the
+	// copy. The window is then lifted until the next multiple of retryEvery, when all copies measure again.
+	maxBase    = 2 * time.Second
+	retryEvery = 12 * drainEvery
 	// maxUnconfirmed limits window.writes.
 	maxUnconfirmed = 4096
 )
@@ -31,6 +35,8 @@ type window struct {
 	latest          time.Duration // the latest round trip, up to maxDrain
 	drainedAt       time.Time
 	refillTime      time.Duration // the previous base
+	advancedAt      time.Time     // when `confirmed` last grew
+	liftedUntil     time.Time     // see maxBase
 }
 
 type timedWrite struct {
@@ -69,10 +75,18 @@ func (w *window) limit(now time.Time) int64 {
 
 // confirm records that the receiver has read `total` bytes.
 func (w *window) confirm(total int64, now time.Time) {
+	if total > w.confirmed {
+		w.advancedAt = now
+	}
 	w.confirmed = total
 	for len(w.writes) > 0 && w.writes[0].end <= total {
 		w.resize(w.writes[0].inFlight, max(now.Sub(w.writes[0].at), time.Microsecond))
 		w.writes = w.writes[1:]
+	}
+	if min(w.base, w.refillTime) > maxBase {
+		w.liftedUntil = now.Truncate(retryEvery).Add(retryEvery)
+		w.base = 0
+		w.writes = nil
 	}
 }
 
