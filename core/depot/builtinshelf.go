@@ -129,7 +129,7 @@ func (s builtInShelf) Put(ctx context.Context, room Reservation, name string, da
 	path := PathShelfUploads + s.id + "/" + name + "?" + query.Encode()
 	w := &Writer{client: s.client, grant: &wire.DepotGrant{Token: token}}
 	digest := sha256Hex(data)
-	if len(data) <= smallDocument && w.putFromStart(ctx, path, digest, data) == nil {
+	if len(data) <= smallDocument && w.putFromStart(ctx, path, digest, data, silentFor) == nil {
 		return nil
 	}
 	err = persist(ctx, personPatience, func() error { return w.putRest(ctx, path, digest, data) })

@@ -9,6 +9,8 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"sync"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -56,8 +58,10 @@ func SendFiles(ctx context.Context, room Reservation, route Route, archive io.Re
 	defer s.writer.Close()
 	s.idle = make(chan *Writer, piecesAtOnce)
 	s.idle <- s.writer
+	ctx, cancel := context.WithCancel(ctx)
 	s.uploads, ctx = errgroup.WithContext(ctx)
 	defer s.uploads.Wait()
+	defer cancel()
 
 	var index []byte
 	err = inPieces(archive, files, func(number int, piece []byte, last bool) error {
@@ -105,6 +109,28 @@ type fileSender struct {
 	compress bool
 	idle     chan *Writer // each upload takes one
 	uploads  *errgroup.Group
+	link     sync.RWMutex // uploads share it, except for a last attempt
+	stored   atomic.Int64 // the number of uploads that succeeded side by side
+}
+
+// upload calls put(). If that gives up while other uploads succeed, they may have crowded it out, so it runs again alone.
+func (s *fileSender) upload(put func() error) error {
+	s.link.RLock()
+	before := s.stored.Load()
+	err := put()
+	if err == nil {
+		s.stored.Add(1)
+	}
+	s.link.RUnlock()
+	if !passing(err) {
+		return err
+	}
+	s.link.Lock()
+	defer s.link.Unlock()
+	if s.stored.Load() == before {
+		return err
+	}
+	return put()
 }
 
 // send starts the upload of an object once a writer is idle. It returns the object's URL and bytes.
@@ -131,7 +157,7 @@ func (s *fileSender) send(ctx context.Context, o Object, body []byte, last bool)
 		return "", nil, cmp.Or(s.uploads.Wait(), ctx.Err())
 	}
 	s.uploads.Go(func() error {
-		err := writer.putNew(ctx, o, data)
+		err := s.upload(func() error { return writer.putNew(ctx, o, data) })
 		if err == nil {
 			s.idle <- writer
 		}

@@ -72,10 +72,10 @@ func (w *Writer) putRest(ctx context.Context, path, mac string, data []byte) (er
 }
 
 // putFromStart is one attempt of putRest that assumes that the depot has nothing of the object.
-func (w *Writer) putFromStart(ctx context.Context, path, mac string, data []byte) error {
+func (w *Writer) putFromStart(ctx context.Context, path, mac string, data []byte, silence time.Duration) error {
 	header := http.Header{"Authorization": {"Bearer " + w.grant.Token}, HeaderUpload: {mac}, HeaderOffset: {"0"}}
 	_, err := w.client.do(ctx, request{method: http.MethodPut, path: path, header: header, body: [][]byte{data}, limit: maxText,
-		silence: uploadSilentFor, eager: true})
+		silence: silence, eager: true})
 	return err
 }
 
@@ -83,7 +83,7 @@ func (w *Writer) putFromStart(ctx context.Context, path, mac string, data []byte
 func (w *Writer) putNew(ctx context.Context, o Object, data []byte) error {
 	isResumable := w.grant.Token != "" && len(data) > SmallObject
 	if isResumable && !w.mustAsk {
-		if w.putFromStart(ctx, PathUploads+o.Name(), macHex(data), data) == nil {
+		if w.putFromStart(ctx, PathUploads+o.Name(), macHex(data), data, uploadSilentFor) == nil {
 			return nil
 		}
 		w.mustAsk = true

@@ -2,12 +2,15 @@ package depot
 
 import (
 	"bytes"
+	"context"
+	"errors"
 	"io"
 	"net/http"
 	"net/http/httptest"
 	"strings"
 	"sync"
 	"testing"
+	"testing/iotest"
 
 	"fleet.example/fleet/core/protocol/wire"
 )
@@ -24,6 +27,40 @@ func (r openRoom) Grant(Slot, ...string) (wire.DepotGrant, error) {
 
 func (r openRoom) ObjectURL(o Object) (string, error) {
 	return r.server.URL + PathObjects + o.Name(), nil
+}
+
+func TestCrowdedOutPieceGetsAnotherAttempt(t *testing.T) {
+	for otherSucceeds, want := range map[bool]int{true: 2, false: 1} {
+		var s fileSender
+		attempts := 0
+		s.upload(func() error {
+			attempts++
+			if otherSucceeds && attempts == 1 {
+				s.upload(func() error { return nil })
+			}
+			return ErrUnreachable
+		})
+		if attempts != want {
+			t.Errorf("another piece succeeds: %t; got %d attempts, want %d", otherSucceeds, attempts, want)
+		}
+	}
+}
+
+func TestUnreadableArchiveCancelsUploads(t *testing.T) {
+	server := httptest.NewTLSServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+		if r.Method == http.MethodPut {
+			io.Copy(io.Discard, r.Body)
+			<-r.Context().Done()
+		}
+	}))
+	defer server.Close()
+	ctx, cancel := context.WithTimeout(t.Context(), silentFor)
+	defer cancel()
+	archive := io.MultiReader(bytes.NewReader(make([]byte, FilesPiece)), iotest.ErrReader(io.ErrClosedPipe))
+	_, err := SendFiles(ctx, openRoom{server: server}, Route{}, archive, false)
+	if !errors.Is(err, io.ErrClosedPipe) || ctx.Err() != nil {
+		t.Errorf("got %v (context: %v), want the read error before the deadline", err, ctx.Err())
+	}
 }
 
 func TestArchiveTakesOneRoundTripPerPiece(t *testing.T) {
