@@ -1,0 +1,42 @@
+package order
+
+import (
+	"fmt"
+	"slices"
+	"testing"
+	"time"
+
+	"fleet.example/fleet/core/protocol/wire"
+)
+
+func TestKeyMustOutlastPreparation(t *testing.T) { // R37, R51
+	for _, asAuthor := range []bool{false, true} {
+		for life, want := range map[time.Duration]bool{3 * time.Hour: true, time.Hour: false} {
+			onBench(t, func(b bench) {
+				key := wire.Signer{Fingerprint: "ci", Limits: &wire.SignerLimits{Until: wire.Time{Time: b.now.Add(life)}}}
+				b.r.Sessions = slowStart{b.world} // takes two hours
+				b.r.Signers = func() ([]wire.Signer, error) { return []wire.Signer{key}, nil }
+				change := func(o *wire.Order) { o.Env = map[string]wire.Exact{wire.AuthorVariable: "ci"} }
+				if !asAuthor {
+					b.signer, change = key, ordinary
+				}
+				if said := b.hand("a", change); slices.Contains(said, "a running") != want {
+					b.Errorf("key valid for %v, author %t: got requests %q", life, asAuthor, said)
+				}
+			})
+		}
+	}
+}
+
+func TestEitherClockEnforcesExpiry(t *testing.T) { // R37
+	limit := time.Unix(100, 0)
+	before := limit.Add(-time.Second)
+	for now, want := range map[Clocks]error{
+		{before, before}:               nil,
+		{before, limit}:                refused("expired"),
+		{limit, before}:                refused("expired"),
+		{limit.Add(time.Hour), before}: waits(wire.CodeClockSkew),
+	} {
+		expectVerdict(t, fmt.Sprint(now), now.checkBefore(limit, "expired"), want)
+	}
+}
