@@ -1,0 +1,87 @@
+package depot
+
+import (
+	"crypto/sha256"
+	"errors"
+	"io"
+	"net/http"
+	"testing"
+	"time"
+
+	"fleet.example/fleet/core/protocol/wire"
+)
+
+func TestObjectIsBoundToMachineOrderAndPosition(t *testing.T) { // R39
+	key, err := NewKey()
+	if err != nil {
+		t.Fatal(err)
+	}
+	at := time.Unix(100, 0)
+	own := Object{SlotOf("audience", "m_1", "a", at), Output, 0}
+	data, err := own.Seal([]string{key.Reader()}, []byte("text"), true)
+	if err != nil {
+		t.Fatal(err)
+	}
+	_, _, err = own.Open(key, data)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for name, o := range map[string]Object{
+		"audience": {SlotOf("other", "m_1", "a", at), Output, 0},
+		"machine":  {SlotOf("audience", "m_2", "a", at), Output, 0},
+		"order":    {SlotOf("audience", "m_1", "b", at), Output, 0},
+		"expiry":   {SlotOf("audience", "m_1", "a", at.Add(time.Second)), Output, 0},
+		"stream":   {own.Slot, Files, 0},
+		"position": {own.Slot, Output, 1},
+	} {
+		if _, _, err := o.Open(key, data); !errors.Is(err, ErrForged) {
+			t.Errorf("other %s: got %v, want %v", name, err, ErrForged)
+		}
+	}
+}
+
+func TestKeptFilesMustMatchSignedHash(t *testing.T) { // R53
+	for content, want := range map[string]error{"signed": nil, "other": ErrWrongFiles} {
+		files := &KeptFiles{OrderFiles: wire.OrderFiles{SHA256: sha256Hex([]byte("signed"))}, MACs: []string{"mac"}}
+		r := &pieceReader{files: files, whole: sha256.New(), fetch: func(int) ([]byte, error) { return []byte(content), nil }}
+		if _, err := io.ReadAll(r); !errors.Is(err, want) {
+			t.Errorf("%s content: got %v, want %v", content, err, want)
+		}
+	}
+}
+
+func TestReceivedFilesMustBeThoseOfOrder(t *testing.T) { // R39
+	key, err := NewKey()
+	if err != nil {
+		t.Fatal(err)
+	}
+	files := wire.OrderFiles{Secret: "secret", Key: key.Secret().Reveal(), Index: "/index", SizeBytes: 5}
+	seal := func(stream string) []byte {
+		data, err := Object{filesSlot(&files), stream, 0}.Seal([]string{key.Reader()}, []byte("text\n"), true)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return data
+	}
+	index, piece := seal(Index), seal(Files)
+	files.IndexSHA256 = sha256Hex(index)
+	// Every machine of a batch has the secret, so it can make authentic objects.
+	for want, stored := range map[error]map[string][]byte{
+		nil:           {"/index": index, "/piece": piece},
+		ErrWrongFiles: {"/index": seal(Index), "/piece": seal(Files)},
+	} {
+		c := clientOf(t, func(w http.ResponseWriter, r *http.Request) { w.Write(stored[r.URL.Path]) })
+		ignore := func(wire.OrderDownload) {}
+		if _, err := c.ReceiveOffer(t.Context(), &files, t.TempDir(), ignore); !errors.Is(err, want) {
+			t.Errorf("index: got %v, want %v", err, want)
+		}
+		received, err := c.Receive(t.Context(), &Offer{Files: files, Lines: macHex(piece) + " /piece\n"}, t.TempDir(), ignore)
+		if err == nil {
+			io.Copy(io.Discard, received)
+			received.Close()
+		}
+		if !errors.Is(err, want) {
+			t.Errorf("piece: got %v, want %v", err, want)
+		}
+	}
+}

@@ -1,0 +1,34 @@
+package restoremark
+
+import (
+	"crypto/ed25519"
+	"errors"
+	"testing"
+
+	"golang.org/x/crypto/ssh"
+
+	"fleet.example/fleet/core/secret"
+)
+
+func TestRestoredServerTrustsOnlyHolderOfInvitation(t *testing.T) { // R54
+	key, err := ssh.NewPublicKey(make(ed25519.PublicKey, ed25519.PublicKeySize))
+	if err != nil {
+		t.Fatal(err)
+	}
+	m, invitation := Open(t.TempDir()), secret.New("fi_")
+	expect := func(what string, got, want error) {
+		t.Helper()
+		if !errors.Is(got, want) {
+			t.Errorf("%s: got %v, want %v", what, got, want)
+		}
+	}
+	expect("before the restore", m.Check("other"), nil)
+	expect("restore", m.Set(State{Digest: invitation.Digest().Hex()}), nil)
+	_, err = m.Claim(secret.New("fi_"), key)
+	expect("wrong invitation", err, ErrSecret)
+	expect("key after a wrong invitation", m.Check(ssh.FingerprintSHA256(key)), ErrRestored)
+	_, err = m.Claim(invitation, key)
+	expect("invitation", err, nil)
+	expect("holder's key", m.Check(ssh.FingerprintSHA256(key)), nil)
+	expect("other key", m.Check("other"), ErrRestored)
+}

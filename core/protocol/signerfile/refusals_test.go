@@ -1,0 +1,40 @@
+package signerfile
+
+import (
+	"errors"
+	"testing"
+
+	"fleet.example/fleet/core/protocol/wire"
+)
+
+func TestListCannotUndoRemovalSilently(t *testing.T) { // R49
+	last := TeamRecord{Number: 5, Former: []string{"gone"}}
+	gone := []wire.Signer{{Fingerprint: "gone"}}
+	for name, c := range map[string]struct {
+		list TeamList
+		want error
+	}{
+		"same number":                 {TeamList{Number: 5, Keys: []wire.Signer{{Fingerprint: "dana"}}}, nil},
+		"older":                       {TeamList{Number: 4}, ErrOlderList},
+		"recorded return":             {TeamList{Number: 6, Keys: gone, Returned: last.Former}, nil},
+		"unrecorded return":           {TeamList{Number: 6, Keys: gone}, ErrOlderList},
+		"return without a new number": {TeamList{Number: 5, Keys: gone, Returned: last.Former}, ErrOlderList},
+	} {
+		if err := c.list.CheckFollows(last); !errors.Is(err, c.want) {
+			t.Errorf("%s: got %v, want %v", name, err, c.want)
+		}
+	}
+}
+
+func TestFetchDirectoryIsCleanAndEndsAtSlash(t *testing.T) { // R37
+	for dir, want := range map[string]bool{"/srv": true, "srv": false, "/srv/..": false, "/srv\n": false, "/srv\xff": false} {
+		if err := CheckFetchDir(dir); (err == nil) != want {
+			t.Errorf("CheckFetchDir(%q): got %v, want valid %t", dir, err, want)
+		}
+	}
+	for file, want := range map[string]bool{"/srv": true, "/srv/a": true, "/srv2": false, "/": false} {
+		if got := IsBelow(file, "/srv"); got != want {
+			t.Errorf("IsBelow(%q): got %t, want %t", file, got, want)
+		}
+	}
+}

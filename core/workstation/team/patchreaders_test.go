@@ -1,0 +1,26 @@
+package team
+
+import (
+	"testing"
+	"time"
+
+	"fleet.example/fleet/core/protocol/signerfile"
+	"fleet.example/fleet/core/protocol/teamlist"
+	"fleet.example/fleet/core/protocol/wire"
+)
+
+func TestOnlyCurrentPatchRightReadsFiles(t *testing.T) { // R53
+	now := time.Now()
+	for name, change := range map[string]func(*wire.SignerLimits){
+		"valid":         func(*wire.SignerLimits) {},
+		"no right":      func(l *wire.SignerLimits) { l.Scripts = nil },
+		"other release": func(l *wire.SignerLimits) { l.Releases[0] = "menu" },
+		"expired":       func(l *wire.SignerLimits) { l.Until.Time = now },
+	} {
+		limits := &wire.SignerLimits{Scripts: []wire.AllowedScript{signerfile.PatchRight}, Releases: []string{"till"}, Files: true}
+		change(limits)
+		if got := mayReadFiles(teamlist.Key{Signer: wire.Signer{Limits: limits}}, "till", now); got != (name == "valid") {
+			t.Errorf("%s: got allowed %t", name, got)
+		}
+	}
+}
