@@ -1,0 +1,74 @@
+package api
+
+import (
+	"encoding/json"
+	"errors"
+	"net/http/httptest"
+	"testing"
+	"time"
+
+	"golang.org/x/crypto/ssh"
+
+	"fleet.example/fleet/core/install/artifact"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/secret"
+	"fleet.example/fleet/planed/machine"
+	"fleet.example/fleet/planed/store"
+)
+
+// newUser invites a user, and returns the key with which they logged in.
+func (w *world) newUser(name, role string) ssh.Signer {
+	key, invitation, session := newSoftKey(w.t), secret.New("fi_").Digest(), secret.New("fs_")
+	now, until := w.clock.Now(), w.clock.Now().Add(time.Hour)
+	must(w.t, w.store.Invite(w.t.Context(), store.Invitation{Actor: "local:init", Digest: invitation, Person: name, Role: role, At: now, ExpiresAt: until}))
+	_, err := w.store.Login(w.t.Context(), store.Login{
+		Fingerprint: ssh.FingerprintSHA256(key.PublicKey()), Key: authorized(key),
+		Invitation: invitation, Session: session.Digest(), At: now, ExpiresAt: until,
+	})
+	must(w.t, err)
+	return key
+}
+
+func TestStatementRequiresOwnersSignature(t *testing.T) { // R26
+	w := newWorld(t, machine.Policy{})
+	owner, member := w.newUser("dana", wire.RoleOwner), w.newUser("mo", wire.RoleMember)
+	text, err := json.Marshal(wire.Statement{
+		Schema: wire.SchemaStatement, Kind: wire.MaterialURL, Version: 2,
+		Planes: []string{w.api.URL}, URL: "https://new.example", SignedAt: wire.HashedTime{Time: w.clock.Now()},
+	})
+	must(t, err)
+	caller := &call{r: httptest.NewRequest("POST", "/", nil), who: store.Principal{Person: "owner"}}
+	for name, c := range map[string]struct {
+		by              ssh.Signer
+		namespace, kind string
+	}{
+		"valid":         {owner, wire.NamespaceMaterial, wire.MaterialURL},
+		"member":        {member, wire.NamespaceMaterial, wire.MaterialURL},
+		"unknown key":   {newSoftKey(t), wire.NamespaceMaterial, wire.MaterialURL},
+		"other purpose": {owner, wire.NamespaceLogin, wire.MaterialURL},
+		"other setting": {owner, wire.NamespaceMaterial, wire.MaterialTrust},
+	} {
+		signature, err := artifact.Sign(text, c.by, c.namespace)
+		must(t, err)
+		_, err = w.api.signing(caller, c.kind, wire.RotationRequest{Action: wire.RotationAbort, Statement: string(text), Signature: string(signature)})
+		if (err == nil) != (name == "valid") {
+			t.Errorf("%s: got %v", name, err)
+		}
+	}
+	if _, err := w.api.signing(caller, wire.MaterialURL, wire.RotationRequest{Action: wire.RotationStart}); err == nil {
+		t.Error("a move starts without a statement")
+	}
+}
+
+func TestTokenAsksOnlyWithinItsScope(t *testing.T) { // R8
+	for kind, needed := range requestScopes {
+		w := newWorld(t, machine.Policy{})
+		for _, scope := range []string{wire.ScopeRead, wire.ScopeRotate, wire.ScopeLogs} {
+			c := &call{who: store.Principal{Kind: "token", Scopes: []string{scope}}}
+			// The invalid line count stops a permitted request before it changes anything.
+			if err := w.api.ask(c, wire.AskRequest{Kind: kind, Lines: -1}); errors.Is(err, errForbidden) == (scope == needed) {
+				t.Errorf("%s with scope %s: got %v", kind, scope, err)
+			}
+		}
+	}
+}
