@@ -14,7 +14,7 @@ import (
 )
 
 // clientOfPlane returns a client of a plane that gives the same response to every request.
-func clientOfPlane[T wire.Orders | wire.OrderRecord | wire.ReleaseReport | wire.Machines](t *testing.T, response T) *planeclient.Client {
+func clientOfPlane[T wire.Orders | wire.OrderRecord | wire.ReleaseReport | wire.Machines | wire.Machine](t *testing.T, response T) *planeclient.Client {
 	server := httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("Content-Type", "application/json")
 		json.NewEncoder(w).Encode(response)

@@ -1,0 +1,99 @@
+package agent
+
+import (
+	"crypto/ed25519"
+	"crypto/rand"
+	"errors"
+	"os"
+	"path/filepath"
+	"testing"
+	"time"
+
+	"filippo.io/age"
+	"golang.org/x/crypto/ssh"
+
+	"fleet.example/fleet/agentd/order"
+	"fleet.example/fleet/agentd/release"
+	"fleet.example/fleet/agentd/signers"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/install/artifact"
+	"fleet.example/fleet/core/protocol/signerfile"
+	"fleet.example/fleet/core/protocol/teamlist"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/agentpath"
+)
+
+type memberKey struct{ signer ssh.Signer }
+
+func (k memberKey) PublicKey() (ssh.PublicKey, error) { return k.signer.PublicKey(), nil }
+
+func (k memberKey) Sign(message []byte, namespace string) ([]byte, error) {
+	return artifact.Sign(message, k.signer, namespace)
+}
+
+// agentWithSigner returns an agent that trusts one key.
+func agentWithSigner(t *testing.T) (*Agent, ssh.Signer) {
+	a := &Agent{Dirs: agentpath.Dirs{Data: t.TempDir()}, Getenv: func(string) string { return "" }}
+	key, err := ssh.NewSignerFromKey(ed25519.NewKeyFromSeed(make([]byte, ed25519.SeedSize)))
+	if err != nil {
+		t.Fatal(err)
+	}
+	_, err = signers.Set(a.Dirs.Data, []wire.Signer{signerfile.Of(key.PublicKey())}, signers.Now)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return a, key
+}
+
+func refusalCode(err error) string {
+	if refusal, ok := errors.AsType[*order.NotStarted](err); ok {
+		return refusal.Code
+	}
+	return fault.CodeOf(err)
+}
+
+func TestHealthCheckRequiresTrustedAuthor(t *testing.T) { // R51
+	a, key := agentWithSigner(t)
+	for author, want := range map[string]string{ssh.FingerprintSHA256(key.PublicKey()): "", "SHA256:removed": wire.OrderAuthorEnded} {
+		a.releases = &release.Keeper{File: filepath.Join(t.TempDir(), "releases"), Dir: t.TempDir()}
+		v := release.Version{ReleaseMark: wire.ReleaseMark{Name: "till", Version: "v1", Number: 1}, Session: "s_1"}
+		script := &release.HealthScript{Script: []byte("true"), Argv: []wire.Exact{"verify"}, Env: map[string]wire.Exact{wire.AuthorVariable: wire.Exact(author)}}
+		if err := a.releases.Reserve(&wire.Order{Release: &v.ReleaseMark}, v.Session, time.Now()); err != nil {
+			t.Fatal(err)
+		}
+		if err := a.releases.Record(v.Name, script); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := (releaseChecks{a}).load(t.Context(), v); refusalCode(err) != want {
+			t.Errorf("author %s: got %v, want code %q", author, err, want)
+		}
+	}
+}
+
+func TestOrderIsRejectedIfItsMemberListIsMissing(t *testing.T) { // R49
+	a, key := agentWithSigner(t)
+	teamKey, err := age.GenerateX25519Identity()
+	if err != nil {
+		t.Fatal(err)
+	}
+	list := teamlist.List{Team: rand.Text(), Number: 1, Key: teamKey.Recipient().String()}
+	list.Members = []teamlist.Member{{Name: "dana", Admin: true, Keys: []string{signerfile.Of(key.PublicKey()).Key}}}
+	first, err := teamlist.SignList(list, memberKey{key})
+	if err != nil {
+		t.Fatal(err)
+	}
+	stored := teamlist.Update{First: first.Digest, Head: first.Digest, Lists: []teamlist.File{first.File}}
+	if err := os.WriteFile(filepath.Join(a.Dirs.Data, agentpath.TeamChainFile), stored.Format(), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	for head, want := range map[teamlist.Digest]string{
+		first.Digest:                    "",
+		teamlist.File("later").Digest(): wire.OrderListsMissing,
+		"malformed":                     wire.OrderUnreadable,
+	} {
+		sent := teamlist.Update{First: first.Digest, Head: head}
+		if err := a.teamLists(t.Context())(sent.Format(), func() bool { return true }); refusalCode(err) != want {
+			t.Errorf("list %s: got %v, want code %q", head, err, want)
+		}
+	}
+}

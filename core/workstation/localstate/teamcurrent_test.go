@@ -1,0 +1,71 @@
+package localstate
+
+import (
+	"crypto/ed25519"
+	"crypto/rand"
+	"errors"
+	"testing"
+
+	"filippo.io/age"
+	"golang.org/x/crypto/ssh"
+
+	"fleet.example/fleet/core/install/artifact"
+	"fleet.example/fleet/core/protocol/machinekey"
+	"fleet.example/fleet/core/protocol/signerfile"
+	"fleet.example/fleet/core/protocol/teamlist"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/secret"
+	"fleet.example/fleet/core/workstation/teamdir"
+)
+
+func TestNewerListCountsOnlyIfTeamMachineSignedIt(t *testing.T) { // R46
+	own, _ := machinekey.Derive(secret.Of("seed"), "one")
+	other, _ := machinekey.Derive(secret.Of("seed"), "two")
+	inForce, id := firstListInForce(t), wire.NewMachineID()
+	first, later := inForce.Head.Digest, teamlist.File("later").Digest()
+	for name, c := range map[string]struct {
+		by         *machinekey.Key
+		team, list teamlist.Digest
+	}{
+		"newer":      {own, first, later},
+		"known list": {own, first, first},
+		"other team": {own, later, later},
+		"other key":  {other, first, later},
+	} {
+		p := &Plane{dir: t.TempDir()}
+		p.team.view = &teamdir.View{Chain: &teamdir.ChainView{Identity: first, Pin: first}}
+		p.team.shared = map[string]sharedMachine{id: {Key: own.Public()}}
+		report := wire.MachineSigners{Team: &wire.TeamReport{Identity: string(c.team), List: string(c.list)}}
+		report.Team.Signature, _ = c.by.Sign(machinekey.Signers, id, report.Statement())
+		if got := p.Lists().HasUnknown(inForce, id, report); got != (name == "newer") {
+			t.Errorf("%s: got unknown %t", name, got)
+		}
+	}
+}
+
+type adminKey struct{ signer ssh.Signer }
+
+func (k adminKey) PublicKey() (ssh.PublicKey, error) { return k.signer.PublicKey(), nil }
+
+func (k adminKey) Sign(message []byte, namespace string) ([]byte, error) {
+	return artifact.Sign(message, k.signer, namespace)
+}
+
+func firstListInForce(t *testing.T) *teamlist.InForce {
+	key, keyErr := ssh.NewSignerFromKey(ed25519.NewKeyFromSeed(make([]byte, ed25519.SeedSize)))
+	teamKey, err := age.GenerateX25519Identity()
+	if err := errors.Join(keyErr, err); err != nil {
+		t.Fatal(err)
+	}
+	list := teamlist.List{Team: rand.Text(), Number: 1, Key: teamKey.Recipient().String()}
+	list.Members = []teamlist.Member{{Name: "dana", Admin: true, Keys: []string{signerfile.Of(key.PublicKey()).Key}}}
+	first, err := teamlist.SignList(list, adminKey{key})
+	if err != nil {
+		t.Fatal(err)
+	}
+	inForce, err := teamlist.Begin(teamlist.Update{First: first.Digest, Head: first.Digest, Lists: []teamlist.File{first.File}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return inForce
+}
