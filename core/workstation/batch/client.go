@@ -50,6 +50,7 @@ type Client struct {
 	// AssumedLabels overrides the team's signed labels, by machine ID. A dry run of fleet label uses it to preview the
 	// effect of new labels.
 	AssumedLabels map[string]map[string]string
+	Reinstalled   map[string][]wire.MachineRelease // see history.Release
 
 	room     depot.Reservation // the last depot reservation, or nil
 	roomNeed depot.Need

@@ -55,7 +55,7 @@ func (o *CatchUp) Add(machine string) {
 }
 
 // NoteReinstall records which versions the old machine had, when a command deletes it and installs a new machine in its
-// place. See planner.Request.Reinstalled. It is safe for concurrent use.
+// place. See history.Release.Reinstalled. It is safe for concurrent use.
 func (o *CatchUp) NoteReinstall(machine string, old wire.Machine) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -135,11 +135,12 @@ func (o *CatchUp) sync(ctx context.Context, c *factory.Call, via reach.Reach) ([
 	}
 	defer client.Close()
 	client.Batches.DryRun = dryRun
+	client.Batches.Reinstalled = o.reinstalled
 	b, err := release.OpenIfAny(ctx, client.Batches)
 	if b == nil {
 		return nil, err
 	}
-	opts := release.Sync{Prunes: true, Request: planner.Request{WithEach: o.WithEach, Only: o.machines, Reinstalled: o.reinstalled}}
+	opts := release.Sync{Prunes: true, Request: planner.Request{WithEach: o.WithEach, Only: o.machines}}
 	if change := o.Labels; change != nil {
 		b.NoteUnknownFreeze(change.Set)
 		opts.ChangedLabels = append(slices.Collect(maps.Keys(change.Set)), change.Remove...)

@@ -3,15 +3,17 @@ package history
 import (
 	"slices"
 
+	"fleet.example/fleet/core/protocol/releasestate"
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/naming"
 )
 
 // If a version names or excludes a machine, and another machine now has that name, the version could mean the name or the
 // device. fleet does not choose (R53).
 //
-// The invariant: where the two readings differ, a version selects a machine only if the machine already has the release.
-// Catching up therefore neither adds nor removes it. ResolveClashes writes that into the version's selection, so a rollback
-// or promotion that is derived from it does not choose either.
+// The invariant: where the two readings differ, a version selects a machine only if the machine already has the release, or
+// an open order. Catching up therefore neither adds nor removes it. ResolveClashes writes that into the version's selection,
+// so a rollback or promotion that is derived from it does not choose either.
 
 // Clash is a name in a revision that now belongs to another machine.
 type Clash struct {
@@ -49,7 +51,7 @@ func (r *Release) ResolveClashes() {
 					continue
 				}
 				for _, m := range c.Machines {
-					parts[i] = parts[i].setting(m, r.keeps(m, v))
+					parts[i] = parts[i].setting(m, r.keeps(m, v, c))
 				}
 			}
 		}
@@ -129,9 +131,11 @@ func (s Selection) setting(m *Machine, allowed bool) Selection {
 }
 
 // keeps reports whether v selects a machine on which its readings differ.
-func (r *Release) keeps(m *Machine, v *Revision) bool {
+func (r *Release) keeps(m *Machine, v *Revision, c Clash) bool {
 	has := m.Installed(r.Name).Number
 	if has == 0 && !m.hasOwnName() { // a replacement stands for its predecessor
+		deleted := Machine{Report: wire.ReleaseMachine{Has: r.Reinstalled[m.ID]}}
+		has = deleted.Installed(r.Name).Number
 		for _, old := range r.Machines {
 			if old.Labels[naming.ReplacedLabel] == m.Name {
 				has = max(has, old.Installed(r.Name).Number)
@@ -140,13 +144,16 @@ func (r *Release) keeps(m *Machine, v *Revision) bool {
 	}
 	switch {
 	case has == 0:
-		return false
+		return releasestate.IsOpen(m.OrderFor(v))
 	case has >= v.Mark().Number, m.OrderFor(v) != nil:
 		return true
 	}
 	// The machine gets v as an update, unless it has the version of another ring, which is where v may mean to leave it.
 	return !slices.ContainsFunc(r.Candidates(), func(own *Revision) bool {
-		return own.Mark().Number == has && own.Selects(m) && own.ClashOn(m) == nil
+		if other := own.ClashOn(m); other != nil { // in one ring, the same reading selects the machine
+			return own.Mark().Number == has && other.ByDevice.allowsName(m) != c.ByDevice.allowsName(m)
+		}
+		return own.Mark().Number == has && own.Selects(m)
 	})
 }
 

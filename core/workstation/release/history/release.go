@@ -32,6 +32,9 @@ type Release struct {
 	// Absent maps the ID of each machine that was deleted, or that the plane does not list, to the name that now stands
 	// for it: its replacement's name, or else its own last name. See renames.go.
 	Absent map[string]string
+	// Reinstalled is set if this command just deleted a machine and installed a new one in its place. It maps the new
+	// machine's ID to the versions that the old one had.
+	Reinstalled map[string][]wire.MachineRelease
 }
 
 // Revision is one signed change to a release: a version, a promotion, new per-machine files, or the release's removal.

@@ -4,6 +4,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 // afterCatchUp plays a story and a sync. It returns the installed versions, and the ambiguities that are left.
@@ -44,6 +46,7 @@ func TestAmbiguousNameChangesNothing(t *testing.T) { // R53
 		"device is replaced":     {named + spare + "swap x", "x=v1", []string{"a=v1 x=v1", "x=v1"}},
 		"update is waiting":      {named + "publish v2 a b; install b; " + spare, "b=v2 x=v2", []string{"a=v2 b=v2 x=v2", "b=v2 x=v2"}},
 		"excluded from a ring":   {"publish v1; install; publish v2 --except=a; install; " + reused, "a=v1 b=v2 c=v2 x=v1", []string{"a=v1 b=v2 c=v2 x=v2", "a=v2 b=v2 c=v2 x=v1"}},
+		"replaced and deleted":   {named + spare + "swap x; sync; delete old-m_a", "x=v1", []string{"a=v1 x=v1", "x=v1"}},
 		"plain rename":           {named + "rename a x", "x=v1", nil},
 		"replacement":            {named + "swap a", "a=v1", nil},
 		"reinstall":              {named + "delete a; join a", "a=v1", nil},
@@ -71,6 +74,31 @@ func TestAmbiguousNameChangesNothing(t *testing.T) { // R53
 				}
 			}
 		})
+	}
+}
+
+func TestAmbiguousNameMovesNoMachineToAnotherRing(t *testing.T) { // R53
+	for story, want := range map[string]string{
+		"publish v1 a; install; publish v2 --except=a; install; rename a x; join a":        "b=v2 c=v2 x=v1",
+		"publish v1 --except=a; install; publish v2 a; install; rename a x; rename b a":    "a=v1 c=v1 x=v2",
+		"publish v1 a; install; publish v2 b; install; rename a t; rename b a; rename t b": "a=v2 b=v1",
+	} {
+		if got, open := afterCatchUp(story); got != want || open == nil {
+			t.Errorf("%s: got %q and %d ambiguities, want %q and at least one", story, got, len(open), want)
+		}
+	}
+}
+
+func TestReinstallKeepsReleaseDespiteAmbiguousName(t *testing.T) { // R53
+	tm := newTeam()
+	tm.play("own-id; publish v1 a; install; rename a x; join a")
+	had := tm.machine("x").Report.Has
+	tm.play("delete x; join x")
+	tm.r.Reinstalled = map[string][]wire.MachineRelease{tm.machine("x").ID: had}
+	tm.reread()
+	tm.play("sync; install")
+	if got := tm.machine("x").Installed("till").Version; got != "v1" {
+		t.Errorf("got version %q, want v1", got)
 	}
 }
 

@@ -25,9 +25,6 @@ type Request struct {
 	ChangedLabels []string
 	// FormerName is the previous name of the machine in Only, if this command just renamed it.
 	FormerName string
-	// Reinstalled is set if this command just deleted a machine and installed a new one in its place. It maps the new
-	// machine's ID to the versions that the old one had.
-	Reinstalled map[string][]wire.MachineRelease
 }
 
 // Concerns reports whether the request applies to a machine.

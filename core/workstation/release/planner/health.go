@@ -72,7 +72,7 @@ func (p *Planner) inherits(m *history.Machine, v *history.Revision) bool {
 		return true
 	}
 	ranVersion := func(has wire.MachineRelease) bool { return has.ReleaseMark == v.Mark() }
-	return slices.Contains(p.replaced[m.Name], v.Mark().Number) || slices.ContainsFunc(p.Reinstalled[m.ID], ranVersion)
+	return slices.Contains(p.replaced[m.Name], v.Mark().Number) || slices.ContainsFunc(p.r.Reinstalled[m.ID], ranVersion)
 }
 
 // isHeldInVain reports whether the plane is holding an order because its version is unhealthy, although the machine is

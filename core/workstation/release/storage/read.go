@@ -58,6 +58,7 @@ func (s *Shelf) Read(ctx context.Context, names []string) ([]*history.Release, e
 		r.PlaneHasSwaps = report.Swaps
 		r.LeftFailing = report.LeftFailing[name]
 		r.Absent = absent
+		r.Reinstalled = client.Reinstalled
 		r.AddObjects(objects)
 		s.applyExcerpt(r)
 		releases = append(releases, r)
