@@ -86,6 +86,19 @@ func (n *Notifier) sendQueued(ctx context.Context, q *queued) (done bool) {
 	return true
 }
 
+// dropOvertaken drops the rejected events that a delivered message has passed and may contradict, so that none arrives last.
+func (n *Notifier) dropOvertaken(m message) {
+	for i := range n.state.Outbox {
+		q := &n.state.Outbox[i]
+		subjects, topic := q.concerns()
+		isShared := func(subject string) bool { return slices.Contains(subjects, subject) }
+		if n.retry.failedInThisRound(&q.delivery) && topic&m.topic != 0 && slices.ContainsFunc(m.subjects, isShared) {
+			n.Log.Error("dropping a rejected event that is outdated", "event", q.Event)
+			q.done = true
+		}
+	}
+}
+
 // reportExpiring queues one event when a certificate or token is about to expire, and one when a certificate has expired.
 func (n *Notifier) reportExpiring(ctx context.Context) error {
 	now := time.Now()

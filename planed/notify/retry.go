@@ -39,6 +39,7 @@ type retryTimer struct {
 	pause       time.Duration
 	until       time.Time
 	lastSuccess time.Time
+	successes   int64
 	newFailures int  // of new messages, since lastSuccess
 	probed      bool // a new message has failed in this pause
 
@@ -82,6 +83,7 @@ func (t *retryTimer) failedInThisRound(d *delivery) bool { return d.lastFailure 
 
 func (t *retryTimer) noteSuccess() {
 	t.lastSuccess = time.Now()
+	t.successes++
 	t.newFailures = 0
 	t.pause = 0
 }

@@ -67,6 +67,22 @@ func TestRejectedMessageHoldsNothingForever(t *testing.T) {
 		p.expect(time.Minute)
 		p.set("k000", 0)
 		p.expect(12*time.Hour, "k000 no longer has the warning health_failing")
+		p.reject()
+		p.expect(10 * time.Minute) // the group's warning is no longer true
+	})
+}
+
+func TestTwoRejectedMessagesDoNotBlockGroup(t *testing.T) {
+	withPlane(t, func(p *plane) {
+		p.restartGrouped()
+		p.reject(wire.NotifyBlocked, wire.NotifyClone)
+		p.kiosks(2)
+		p.set("k000", blocked)
+		p.set("k001", cloned)
+		p.expect(30 * time.Minute)
+		p.set("k000", blocked|unhealthy)
+		p.set("k001", cloned|unhealthy)
+		p.expect(5*time.Minute, twoWarnings)
 	})
 }
 

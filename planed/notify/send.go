@@ -10,7 +10,7 @@ import (
 )
 
 // A message that is not sent holds back the later ones about the same machine. But if the receiver keeps rejecting it, that
-// must not silence the machine. So, right after the message has failed once more, those that cannot contradict it may pass.
+// must not silence the machine. So, right after another failed attempt, those that cannot contradict it may pass.
 
 const (
 	// passAfter is how often a message must fail before others may pass it.
@@ -43,9 +43,13 @@ func (n *Notifier) sendInOrder(ctx context.Context, messages []message) error {
 	for _, m := range messages {
 		hasTime := ctx.Err() == nil && time.Since(started) <= roundLimit
 		if !n.isHeld(m.subjects, m.topic) && n.retry.allows(&m.delivery) && hasTime {
+			before := n.retry.successes
 			done, err := m.send()
 			if err != nil {
 				return err
+			}
+			if n.retry.successes > before {
+				n.dropOvertaken(m)
 			}
 			if done {
 				continue
@@ -65,8 +69,9 @@ func (n *Notifier) isHeld(subjects []string, topic trouble) bool {
 
 // holdBehind holds back the messages that must follow m.
 func (n *Notifier) holdBehind(m message) {
-	keepsFailing := m.failures >= passAfter && n.retry.failedInThisRound(&m.delivery)
-	if keepsFailing && m.isOld(n.Policy.MinGap()) {
+	// Any failure in this round counts, because a receiver that seems down gets only one retry per round.
+	keepsFailing := m.failures >= passAfter && n.retry.failures > n.retry.beforeRound
+	if keepsFailing && n.retry.failedInThisRound(&m.delivery) && m.isOld(n.Policy.MinGap()) {
 		return // it is kept only in case the receiver is down, which the next message shows
 	}
 	followsRejected := n.isHeld(m.subjects, anyTrouble) && !n.isHeld(m.subjects, 0)
