@@ -41,7 +41,7 @@ func NoteFormer(data, machine string) error {
 	note := former{Machine: machine}
 	for _, versions := range []map[string]Version{stored.Current, stored.Attempts} {
 		for _, v := range versions {
-			if v.Entry != 0 {
+			if v.Entry != 0 || v.Unnumbered {
 				note.Sessions = append(note.Sessions, v.Session)
 			}
 		}
@@ -60,6 +60,7 @@ func (k *Keeper) ForgetFormer(machine string) bool {
 	}
 	k.mu.Lock()
 	defer k.mu.Unlock()
+	k.former = note.Sessions
 	before := len(k.doc.Current)
 	maps.DeleteFunc(k.doc.Current, func(_ string, v Version) bool { return slices.Contains(note.Sessions, v.Session) })
 	if len(k.doc.Current) == before {

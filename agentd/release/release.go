@@ -59,6 +59,8 @@ type Version struct {
 	Checked bool   `json:"checked,omitempty"` // Keeper.Dir has a check under the session's ID
 	Bound   bool   `json:"bound,omitempty"`   // that check names its author
 	Entry   int64  `json:"entry,omitempty"`   // see wire.MachineRelease
+	// Unnumbered means that a per-machine file came without a number for Entry. Older agents ignore the field.
+	Unnumbered bool `json:"unnumbered,omitempty"`
 }
 
 // document is the content of the file. Its keys are the names of the releases.
@@ -90,6 +92,7 @@ type Keeper struct {
 	mu       sync.Mutex
 	doc      document        // its maps are nil until the file has been read
 	starting map[string]bool // the releases whose attempts have no session yet
+	former   []string        // the sessions that ForgetFormer has ruled out
 	unsaved  bool
 }
 
@@ -191,6 +194,7 @@ func (k *Keeper) Reserve(o *wire.Order, session string, now time.Time) error {
 		return ErrFull
 	}
 	attempt := Version{ReleaseMark: mark, Session: session, Entry: max(o.Each.Number(), has.Entry)}
+	attempt.Unnumbered = o.Each != nil && attempt.Entry == 0
 	if mark.Removes() && mark.Number > has.Number { // the team has forgotten all entries
 		attempt.Entry = 0
 	}
@@ -247,6 +251,9 @@ func (k *Keeper) Settle(fate func(session string) Fate) error {
 			continue
 		}
 		ended := fate(attempt.Session)
+		if ended != Undecided && slices.Contains(k.former, attempt.Session) {
+			ended = Failed
+		}
 		switch ended {
 		case Undecided:
 			continue

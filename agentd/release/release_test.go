@@ -143,3 +143,24 @@ func TestNewIDForgetsOnlyVersionsWithPerMachineFiles(t *testing.T) { // R51
 	wantReleases("with another release", "m_b", 2, install(k, "till", "v1", 1))
 	wantReleases("under a third ID", "m_c", 1, NoteFormer(dir, "m_b"))
 }
+
+func TestNewIDForgetsUnnumberedFilesAndRunningOrders(t *testing.T) { // R51
+	for name, c := range map[string]struct {
+		digest string
+		fate   Fate // at the enrollment
+	}{
+		"unnumbered file": {"x", Succeeded},
+		"running order":   {"5.x", Undecided},
+	} {
+		dir := t.TempDir()
+		k := newKeeper(dir)
+		o := &wire.Order{Release: &wire.ReleaseMark{Name: "vpn", Version: "v1", Number: 5}, Each: &wire.OrderEach{Digest: c.digest}}
+		err := errors.Join(k.Reserve(o, wire.NewSessionID(), time.Now()), k.Record("vpn", nil))
+		k.Started("vpn")
+		err = errors.Join(err, k.Settle(func(string) Fate { return c.fate }), NoteFormer(dir, "m_a"))
+		k.ForgetFormer("m_b")
+		if err := errors.Join(err, k.Settle(succeeded)); err != nil || len(k.Current()) != 0 {
+			t.Errorf("%s: got %v and %v, want no release", name, k.Current(), err)
+		}
+	}
+}
