@@ -9,7 +9,9 @@ import (
 
 	"fleet.example/fleet/agentd/enroll"
 	"fleet.example/fleet/agentd/installation"
+	"fleet.example/fleet/agentd/stopfile"
 	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/install/artifact"
 	"fleet.example/fleet/core/install/servicestate"
 	"fleet.example/fleet/core/protocol/wire"
@@ -82,7 +84,11 @@ func (e *enrolling) updateOlder(ctx context.Context, b *enroll.Bundle) error {
 	if rec, _ := installation.ReadService(e.dirs.Data); rec == nil || !e.isNewer(b) {
 		return nil
 	}
-	return e.update(ctx, b)
+	err := e.update(ctx, b)
+	if fault.CodeOf(err) == "stopped" && !stopfile.Stop(e.dirs).Present() {
+		return nil // the service is disabled: startService enables it, and settleVersion then updates it
+	}
+	return err
 }
 
 // place installs the bundle's files by calling Bundle.Place. However, an admitted machine that already has a

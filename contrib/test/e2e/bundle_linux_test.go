@@ -141,6 +141,12 @@ func TestMachineWithoutSSH(t *testing.T) { // R3, R4, R7, R29, R34
 	dana.types("rm "+dataGlob+"/latch && $agentd update next.sh", 0, "updated to 900.0.0")
 	dana.runsBuild(next)
 
+	// A newer bundle is an install, so it also enables a disabled service.
+	const systemctl = "XDG_RUNTIME_DIR=/run/user/$(id -u) systemctl --user "
+	dana.types("$agentd update fleet-join.sh && "+systemctl+"disable --now fleet-agent", 0, "")
+	dana.types("sh next.sh && "+systemctl+"is-enabled fleet-agent", 0, "updated to 900.0.0")
+	dana.runsBuild(next)
+
 	// Running an older bundle leaves the installed version in place, even though the bundle does not know the key
 	// that signed the installed version.
 	dana.types("sh fleet-join.sh", 0, "the agent keeps version 900.0.0")

@@ -26,6 +26,10 @@ func (s *Service) supportsBoot(ctx context.Context) bool {
 		return true
 	}
 	marked, _ := sdk.Exists(ctx, s.Host, path.Join(s.Spec.DataDir, s.bootMarker()))
+	if marked && s.Manager.Description().Name == "plain" { // a lost or unreadable crontab is nobody's decision
+		r, err := s.Host.Run(ctx, sdk.Command{Argv: []string{"crontab", "-l"}})
+		return err == nil && r.Exit == 0
+	}
 	return marked
 }
 

@@ -25,6 +25,11 @@ func (m reportingManager) Status(context.Context, sdk.Host, sdk.Spec) (sdk.Statu
 type oneFileHost struct {
 	sdk.Host
 	path string
+	exit int // of every command
+}
+
+func (h *oneFileHost) Run(context.Context, sdk.Command) (sdk.Result, error) {
+	return sdk.Result{Exit: h.exit}, nil
 }
 
 func (h *oneFileHost) write(_ context.Context, f sdk.File) (bool, error) {
@@ -44,6 +49,7 @@ func TestDisabledNeedsMoreThanAtBoot(t *testing.T) { // R29
 		manager                     string
 		state                       sdk.State
 		atBoot, wasAtBoot, unproven bool
+		crontabExit                 int
 		disabled, down              bool
 	}{
 		"disabled and stopped":  {manager: "systemd", state: sdk.StateStopped, disabled: true, down: true},
@@ -55,9 +61,10 @@ func TestDisabledNeedsMoreThanAtBoot(t *testing.T) { // R29
 		"manager unreachable":   {manager: "systemd", state: sdk.StateUnknown},
 		"interrupted change":    {manager: "systemd", state: sdk.StateStopped, unproven: true},
 		"no cron":               {manager: "plain", state: sdk.StateStopped},
+		"crontab unreadable":    {manager: "plain", state: sdk.StateStopped, wasAtBoot: true, crontabExit: 1},
 		"crontab line removed":  {manager: "plain", state: sdk.StateStopped, wasAtBoot: true, disabled: true, down: true},
 	} {
-		host := new(oneFileHost)
+		host := &oneFileHost{exit: c.crontabExit}
 		s := &Service{Host: host, Write: host.write, Spec: sdk.Spec{DataDir: "/data"}}
 		s.Manager = reportingManager{name: c.manager, status: sdk.Status{AtBoot: c.wasAtBoot}}
 		s.NoteBootSupport(t.Context())

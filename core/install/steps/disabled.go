@@ -24,12 +24,15 @@ func (inst *Installation) refuseDisabled(ctx context.Context) error {
 	if _, down := inst.AgentService().Disabled(ctx); !down {
 		return nil
 	}
+	refusal := fault.New(fault.Refused, "stopped", "the agent's service is stopped and disabled, so nothing was changed")
+	if !osservice.AlwaysSupportsBoot(inst.Record.Manager) { // other managers may be unable to start a disabled service
+		return refusal.WithHint("to enable it, install the agent again")
+	}
 	start := inst.AgentdCommand("start")
 	if inst.Machine != "" {
 		start = "fleet start " + inst.Machine
 	}
-	return fault.New(fault.Refused, "stopped", "the agent's service is stopped and disabled, so nothing was changed").
-		WithHint("to enable it, install the agent again; to start it until the next reboot, run: %s", start)
+	return refusal.WithHint("to enable it, install the agent again; to start it until the next reboot, run: %s", start)
 }
 
 // maskedFile returns the service file that was replaced with a link to /dev/null, or "". systemd's status is of no use
