@@ -18,7 +18,7 @@ const awkwardURL = `https://plane.example/'$(exit 1) @PIN@`
 func sampleBundle(t testing.TB) (Bundle, []byte) {
 	t.Helper()
 	k, build := key(t), sample(t.TempDir())
-	build.Files[Agent] = []byte("#!/bin/sh\ncase \"$*\" in version | *--help) exit 0; esac\nprintf '<%s>' \"$@\"; exit 4\n")
+	build.Files[Agent] = []byte("#!/bin/sh\ncase \"$*\" in version | *--help) exit 0; esac\n[ -z \"$INTERRUPT\" ] || kill -INT $PPID\nprintf '<%s>' \"$@\"; exit 4\n")
 	if _, err := build.Write(k); err != nil {
 		t.Fatal(err)
 	}
@@ -70,6 +70,7 @@ func TestJoinScript(t *testing.T) {
 	}{
 		"plane":            {content, `sh "a file"`, "<enroll><--plane><" + awkwardURL + ">", 4},
 		"flags":            {content, `sh "a file" --data "x y"`, "<--ca-pin><sha256:00><--data><x y>", 4},
+		"handled Ctrl-C":   {content, `INTERRUPT=1 sh "a file"`, "<enroll>", 4},
 		"help":             {content, `sh "a file" --at-boot --help`, "  --serial-command COMMAND", 0},
 		"serial alone":     {content, `sh "a file" --serial-command true`, "needs --at-boot", 2},
 		"unusable TMPDIR":  {content, `TMPDIR=/dev/null sh "a file"`, "<enroll>", 4},

@@ -115,6 +115,7 @@ if [ -n "$at_boot" ]; then
   exit
 fi
 [ ! -e "$dir/admission" ] || set -- --admission "$dir/admission" "$@" # firstboot.sh finds the file itself
+trap : INT # agentd decides the exit code, because Ctrl-C at its sudo prompt skips only that step
 "$dir/agentd" enroll --plane "$plane" --artifact-signers "$dir/artifact-signers" --initial-signers "$dir/signers" "$@"
 exit
 # fleet.bundle/v1
