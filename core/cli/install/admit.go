@@ -133,7 +133,7 @@ func (opts *admitOptions) withoutAdmitted(ctx context.Context, plane keyring.Adm
 		}
 		if err == nil && m.Admission != nil && m.Admission.Expired {
 			return nil, fault.New(fault.Refused, "not_joined", "the admission for %s expired before the machine joined", name).
-				WithHint("renew it, then run this command again: %s", opts.renewal(name))
+				WithHint("renew it, then run this command again: %s", opts.renewal(plane.Call, name))
 		}
 		_, noFile := os.Lstat(opts.file(name))
 		if err == nil && (!opts.replace || noFile == nil) {

@@ -33,10 +33,15 @@ func (opts *admitOptions) file(name string) string {
 }
 
 // renewal returns the commands that replace a machine's expired file, and keep its labels.
-func (opts *admitOptions) renewal(name string) string {
+func (opts *admitOptions) renewal(c *command.Call, name string) string {
 	admit := []string{"fleet", "admit", name, "--replace"}
 	if !opts.writesScripts() {
 		admit = append(admit, "--out", opts.out)
+	}
+	for _, f := range c.Typed() {
+		if f.Name == "expires" || opts.scriptFlags().Has(f.Name) {
+			admit = append(admit, "--"+f.Name, f.Value)
+		}
 	}
 	return command.Quote("rm", "-f", opts.file(name)) + " && " + command.Quote(admit...)
 }

@@ -29,7 +29,7 @@ func warnOfJoinFiles(ctx context.Context, c *factory.Call, plane *localstate.Pla
 			materialName(kind), fanout.Counted(ended.Images))
 	}
 	if len(ended.Admissions) > 0 {
-		c.Notef("fleet: warning: these unused admissions contain the current %s, and will stop working: %s\ndelete these machines, and admit them again after the rotation",
+		c.Notef("fleet: warning: these unused admissions contain the current %s, and will stop working: %s\nafter the rotation, admit these machines again with --replace, which keeps their labels",
 			materialName(kind), fanout.Counted(ended.Admissions))
 	}
 	return files

@@ -84,3 +84,16 @@ func TestOrdinaryDayNeedsNoAttention(t *testing.T) {
 		t.Errorf("got the items %+v, want an empty list", items)
 	}
 }
+
+func TestOutdatedAdmissionIsDeletedOnlyOnceReplaced(t *testing.T) {
+	for want, labels := range map[string]map[string]string{
+		"fleet admit db --replace": nil,
+		"fleet delete m_a":         {naming.ReplacedLabel: "web"},
+	} {
+		facts := Facts{Machines: map[string]wire.Machine{"db": {ID: "m_a", Labels: labels}}}
+		facts.Outdated.Admissions = []string{"db"}
+		if got := facts.joining()[0].Steps[0].Command; got != want {
+			t.Errorf("got %q, want %q", got, want)
+		}
+	}
+}

@@ -1,7 +1,6 @@
 package advice
 
 import (
-	"cmp"
 	"fmt"
 	"slices"
 
@@ -9,6 +8,7 @@ import (
 	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/alertkind"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/naming"
 	"fleet.example/fleet/core/text/phrase"
 )
 
@@ -93,8 +93,12 @@ func (f *Facts) joining() (items []Item) {
 			remedy.Remove("if the image is no longer in use", "image", "retire", name).By(who).Destroying("the ability to join for copies of the image that have not joined yet")))
 	}
 	if names := f.Outdated.Admissions; len(names) > 0 {
-		items = append(items, about("outdated_admission", "with an outdated admission", names,
-			remedy.Remove("delete it before you admit it again", "delete", word(cmp.Or(f.Machines[names[0]].ID, names[0]))).By(who).Destroying("its labels, waiting orders and admission")))
+		m := f.Machines[names[0]]
+		step := remedy.Fix("to keep its labels, discard the old file and run", "admit", word(names[0]), "--replace")
+		if _, isReplaced := m.Labels[naming.ReplacedLabel]; isReplaced {
+			step = remedy.Remove("another machine has replaced it", "delete", word(m.ID)).Destroying("its waiting orders and admission")
+		}
+		items = append(items, about("outdated_admission", "with an outdated admission", names, step.By(who)))
 	}
 	return items
 }
