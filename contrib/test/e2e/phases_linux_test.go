@@ -33,7 +33,7 @@ func (w *world) withoutSSH(names ...string) (stopDepot func()) {
 func (w *world) awaitPhase(batch, phase string) {
 	w.t.Helper()
 	w.poll("the phase "+phase, func() error {
-		if list := w.must("fleet", "order", "ls", "--batch", batch); !strings.Contains(list, "running ("+phase+")") {
+		if list := w.must("fleet", "order", "ls", "--batch", batch); !strings.Contains(list, "running ("+phase) { // a download adds its progress
 			return errors.New(list)
 		}
 		return nil
