@@ -22,8 +22,8 @@ func NearlyMatches(pattern, name string) bool {
 		}
 	}
 	isSignificant := func(r rune) bool { return unicode.IsLetter(r) || unicode.IsDigit(r) || r == '*' || r == '?' }
-	// A star beside a separator stands for a further part of the name, so ci-* is not meant for ci.
-	filled := strings.NewReplacer("-*", "?*", "_*", "?*", ".*", "?*", "*-", "*?", "*_", "*?", "*.", "*?").Replace(pattern)
+	// A star beside - or _ stands for a further part of the name, so ci-* is not meant for ci. db1.* may well be meant for db1.
+	filled := strings.NewReplacer("-*", "?*", "_*", "?*", "*-", "*?", "*_", "*?").Replace(pattern)
 	return Match(keepOnly(filled, isSignificant), keepOnly(name, isSignificant)) && !splitsWord(pattern, name)
 }
 
