@@ -149,7 +149,7 @@ func (opts *runOptions) run(ctx context.Context, c *factory.Call, via reach.Reac
 		return err
 	}
 	request.About = &wire.BatchAbout{Kind: wire.KindRun, Selector: selection.Selector(), All: selection.All()}
-	if twin := client.RunningTwin(ctx, request); twin != "" {
+	if twin := client.RunningTwin(ctx, request); twin != nil {
 		if submit, err := opts.offerToFollow(ctx, c, client, twin); !submit {
 			return err
 		}

@@ -8,12 +8,13 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/invocation/factory"
+	"fleet.example/fleet/core/workstation/batch"
 )
 
 // offerToFollow warns that an identical batch is unfinished. For a typed command, it then offers to follow that batch. It
 // reports whether the caller should submit the new batch anyway.
-func (opts *runOptions) offerToFollow(ctx context.Context, c *factory.Call, client *batchcmd.Client, twin string) (submit bool, err error) {
-	c.Notef("fleet: warning: batch %s has the same command and is not finished; a second batch would be paced separately", twin)
+func (opts *runOptions) offerToFollow(ctx context.Context, c *factory.Call, client *batchcmd.Client, twin *batch.Twin) (submit bool, err error) {
+	c.Notef("fleet: warning: batch %s has the same command and is not finished; a second batch would be paced separately", twin.Name)
 	if opts.yes || c.NoInput() || c.WantsJSON() {
 		return true, nil
 	}
@@ -22,6 +23,10 @@ func (opts *runOptions) offerToFollow(ctx context.Context, c *factory.Call, clie
 		return true, nil
 	}
 	defer terminal.Close()
+	if !twin.SameFiles {
+		err := terminal.Agree(ctx, false, "Its files may differ. Start a second batch anyway? [y/N] ")
+		return err == nil, err
+	}
 	follow, err := terminal.Confirm(ctx, "Follow that batch instead? [y/N] ")
 	if err != nil {
 		return false, err
@@ -30,12 +35,12 @@ func (opts *runOptions) offerToFollow(ctx context.Context, c *factory.Call, clie
 		return false, fault.New(fault.Refused, "not_confirmed", "nothing was submitted").WithSteps(remedy.Fix("to start a second batch anyway, add --yes"))
 	}
 	if len(opts.fetch) > 0 {
-		defer noteFetch(ctx, c.Call, client, twin)
+		defer noteFetch(ctx, c.Call, client, twin.Name)
 	}
 	if opts.detach || (opts.submitOnly && !opts.wait) {
-		_, err := c.Stdout.Println(twin)
+		_, err := c.Stdout.Println(twin.Name)
 		return false, err
 	}
-	wait := waitOptions{order: twin}
+	wait := waitOptions{order: twin.Name}
 	return false, wait.run(ctx, c)
 }

@@ -11,17 +11,23 @@ import (
 	"fleet.example/fleet/core/workstation/batch/orderspec"
 )
 
-// RunningTwin returns the name of an unfinished batch from this workstation with the same command, machines and pacing as a
-// paced request, or "". The plane paces each batch separately, so the two together would exceed the pace. The request must have
+// Twin is an unfinished batch with the same command as a new one.
+type Twin struct {
+	Name      string
+	SameFiles bool // its files are known to have the same content, so following it replaces the new batch
+}
+
+// RunningTwin returns an unfinished batch from this workstation with the same command, machines and pacing as a
+// paced request, or nil. The plane paces each batch separately, so the two together would exceed the pace. The request must have
 // one job. RunningTwin ignores errors, because submitting reports those that matter.
-func (f *Finder) RunningTwin(ctx context.Context, r Request) string {
+func (f *Finder) RunningTwin(ctx context.Context, r Request) *Twin {
 	job := &r.Jobs[0]
 	if r.Pacing == (wire.Pacing{}) || len(job.Machines) < 2 {
-		return ""
+		return nil
 	}
 	batches, _ := f.Client.Batches(ctx, "")
 	if slices.ContainsFunc(batches, func(b wire.Batch) bool { return b.ID == r.Batch }) {
-		return "" // repeating an ID starts nothing new
+		return nil // repeating an ID starts nothing new
 	}
 	records := f.Store.Records()
 	for _, b := range batches {
@@ -32,10 +38,10 @@ func (f *Finder) RunningTwin(ctx context.Context, r Request) string {
 		name := b.Submitter + ":" + b.ID
 		found, err := f.Find(ctx, name)
 		if err == nil && slices.ContainsFunc(found.Orders, job.mayOverlap) {
-			return name
+			return &Twin{Name: name, SameFiles: slices.ContainsFunc(records.Of(b.ID), func(s *LocalRecord) bool { return job.hasFilesOf(&s.Submission) })}
 		}
 	}
-	return ""
+	return nil
 }
 
 // repeats reports whether the job has the command and the machines of an earlier submission.
@@ -52,7 +58,7 @@ func (j *Job) repeats(s *Submission) bool {
 			return false
 		}
 	}
-	return bytes.Equal(typedPart(j.Work), typedPart(s.Work)) && j.Values.Match(s) == nil && j.hasFilesOf(s)
+	return bytes.Equal(typedPart(j.Work), typedPart(s.Work)) && j.Values.Match(s) == nil
 }
 
 // hasFilesOf reports whether the job's files are known to be unchanged. No record covers the content of per-machine files.

@@ -34,7 +34,7 @@ func TestJobRepeatsOnlyTheSameCommand(t *testing.T) {
 		earlier := Submission{Work: job.Work, Machines: []string{"db1", "db2"}, Missed: []wire.MachinePlace{{ID: "db3"}}}
 		earlier.Work.FilesSHA256, _ = FilesDigest(job.Files)
 		c.change(&job)
-		if got := job.repeats(&earlier); got != c.want {
+		if got := job.repeats(&earlier) && job.hasFilesOf(&earlier); got != c.want {
 			t.Errorf("%s: got %t, want %t", name, got, c.want)
 		}
 	}
