@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"fleet.example/fleet/core/client/planeclient"
 	"fleet.example/fleet/core/client/receipt"
@@ -55,6 +56,13 @@ func TestRollbackIsNoticedAndReplayed(t *testing.T) {
 	stolen.admit(p.client(session), "stolen")
 	retired := p.newBox()
 	retired.admit(p.client(session), "retired")
+	for _, id := range []string{"mistake", "wanted"} {
+		order := &wire.OrderSubmission{Machine: retired.id, ID: id, Content: secret.Of(id).Digest().Hex(), Sealed: []byte(id)}
+		order.ExpiresAt.Time = time.Now().Add(time.Hour)
+		if _, err := p.client(session).SubmitOrder(t.Context(), order); err != nil {
+			t.Fatal(err)
+		}
+	}
 	backup := filepath.Join(t.TempDir(), "backup.db")
 	if _, errOut, exit := planed(t, "backup", "--data", p.dir, backup); exit != 0 {
 		t.Fatal(errOut)
@@ -74,6 +82,9 @@ func TestRollbackIsNoticedAndReplayed(t *testing.T) {
 
 	workstation := p.witness(session, receiptFile)
 	if _, err := workstation.Delete(t.Context(), stolen.id); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := workstation.CancelOrder(t.Context(), retired.id, "mistake"); err != nil {
 		t.Fatal(err)
 	}
 	workstation.Close()
@@ -107,6 +118,10 @@ func TestRollbackIsNoticedAndReplayed(t *testing.T) {
 	}
 	if session = p.session(t, key); isReported() {
 		t.Error("the rollback is still reported after the recovery")
+	}
+	overview, err := p.client(session).Overview(t.Context())
+	if left := overview.FailedBatches; err != nil || len(left) != 1 || left[0].ID != "wanted" || left[0].Voided != 1 {
+		t.Errorf("want only the order that no user had cancelled to need attention, got %+v, %v", left, err)
 	}
 	recoverWith(fault.Refused, "already replayed", "--replay-audit", survivor)
 	recoverWith(0, "deleted      "+retired.id, "--replay-audit", complete)

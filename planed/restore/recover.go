@@ -10,11 +10,14 @@ import (
 	"os"
 	"slices"
 	"sort"
+	"strings"
 	"time"
 
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/planed/audit"
+	"fleet.example/fleet/planed/machine"
+	"fleet.example/fleet/planed/order"
 	"fleet.example/fleet/planed/rollback"
 	"fleet.example/fleet/planed/store"
 )
@@ -175,6 +178,11 @@ func replayInPlace(ctx context.Context, st store.Store, lost []wire.AuditEntry, 
 	}
 	p := newReplay(st, r)
 	for _, e := range lost[done:] {
+		if !later[change{"order.submit", e.Subject}] { // otherwise the ID may belong to a newer order
+			if err := repeatCancellation(ctx, st, e); err != nil {
+				return fmt.Errorf("cannot replay audit entry %d: %w", e.Seq, err)
+			}
+		}
 		if later[change{overriddenBy[e.Action], e.Subject}] {
 			p.not(e, "it would undo a change that was made after the rollback")
 		} else if err := p.apply(ctx, e); err != nil {
@@ -189,6 +197,19 @@ func replayInPlace(ctx context.Context, st store.Store, lost []wire.AuditEntry, 
 		return err
 	}
 	return st.NoteReplayed(ctx, audit.Head(last))
+}
+
+// repeatCancellation cancels an order if the entry says that a user had done so. Otherwise fleet would offer to retry it.
+func repeatCancellation(ctx context.Context, st store.Store, e wire.AuditEntry) error {
+	if e.Action != "order.end" || e.Detail["state"] != wire.OrderCancelled || e.Detail["code"] != "" {
+		return nil
+	}
+	by := machine.By{Actor: e.Actor, Owner: true}
+	_, err := st.CancelOrder(ctx, strings.TrimPrefix(e.Subject, "machine:"), e.Detail["order"], "", by, e.At.Time)
+	if errors.Is(err, store.ErrNotFound) || errors.Is(err, order.ErrStarted) || errors.Is(err, order.ErrEnded) {
+		return nil
+	}
+	return err
 }
 
 // changesSince returns the changes that were made after the rollback. It leaves out those of an earlier replay, which have the
