@@ -19,7 +19,7 @@ type Installation struct {
 	planed   string // its path
 	source   string // what installed the programs: "setup", a package manager, or "" if that is unknown
 	stopped  bool   // a service is not running, as after a power cut during an upgrade
-	disabled bool   // an administrator has stopped and disabled the plane, as on the old host after a move
+	disabled bool   // an administrator has stopped and disabled a service, as on the old host after a move
 	exposed  string // a part of the upload directory's path that another account can change
 }
 
@@ -37,7 +37,7 @@ elif rpm -qf "$1" >/dev/null 2>&1; then
   if command -v zypper >/dev/null; then echo source zypper; else echo source dnf; fi
 fi
 { systemctl -q is-active planed && systemctl -q is-active depotd; } || echo stopped
-systemctl -q is-active planed || systemctl -q is-enabled planed || echo disabled
+for unit in planed depotd; do systemctl -q is-active $unit || systemctl -q is-enabled $unit || echo disabled; done
 refuse_exposed "$programs"`
 
 // Installation examines the programs of a host that has a plane.
@@ -79,7 +79,7 @@ func (in Installation) CheckReplaceable() error {
 			return errExposed(in.exposed)
 		}
 		if in.disabled {
-			return fault.New(fault.Refused, wire.CodeConflict, "the server's plane is stopped and disabled, and an upgrade would start it").
+			return fault.New(fault.Refused, wire.CodeConflict, "the server's plane or depot is stopped and disabled, and an upgrade would start it").
 				WithHint("if it should run, first run on the server: sudo systemctl enable --now planed depotd")
 		}
 		return nil
