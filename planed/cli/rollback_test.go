@@ -57,7 +57,7 @@ func TestRollbackIsNoticedAndReplayed(t *testing.T) {
 	retired := p.newBox()
 	retired.admit(p.client(session), "retired")
 	for _, id := range []string{"mistake", "wanted"} {
-		order := &wire.OrderSubmission{Machine: retired.id, ID: id, Content: secret.Of(id).Digest().Hex(), Sealed: []byte(id)}
+		order := &wire.OrderSubmission{Machine: retired.id, ID: id, Content: secret.Of(id).Digest().Hex(), Sealed: []byte("age-encryption.org/v1\n" + id)}
 		order.ExpiresAt.Time = time.Now().Add(time.Hour)
 		if _, err := p.client(session).SubmitOrder(t.Context(), order); err != nil {
 			t.Fatal(err)
