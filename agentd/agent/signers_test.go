@@ -72,6 +72,7 @@ func TestHealthCheckRequiresTrustedAuthor(t *testing.T) { // R51
 
 func TestOrderIsRejectedIfItsMemberListIsMissing(t *testing.T) { // R49
 	a, key := agentWithSigner(t)
+	//lint:ignore SA1019 released programs accept only X25519 keys
 	teamKey, err := age.GenerateX25519Identity()
 	if err != nil {
 		t.Fatal(err)

@@ -36,6 +36,7 @@ func newStoredTeam(t *testing.T) storedTeam {
 		signer.Limits = limits
 		return []string{teamlist.Key{Signer: signer}.Line()}
 	}
+	//lint:ignore SA1019 released programs accept only X25519 keys
 	teamKey, err := age.GenerateX25519Identity()
 	must(t, err)
 	list := teamlist.List{Team: rand.Text(), Number: 1, Key: teamKey.Recipient().String(), Carrier: teamlist.CarrierDepot}

@@ -53,6 +53,7 @@ func (k adminKey) Sign(message []byte, namespace string) ([]byte, error) {
 
 func firstListInForce(t *testing.T) *teamlist.InForce {
 	key, keyErr := ssh.NewSignerFromKey(ed25519.NewKeyFromSeed(make([]byte, ed25519.SeedSize)))
+	//lint:ignore SA1019 released programs accept only X25519 keys
 	teamKey, err := age.GenerateX25519Identity()
 	if err := errors.Join(keyErr, err); err != nil {
 		t.Fatal(err)
