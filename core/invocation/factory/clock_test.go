@@ -23,7 +23,7 @@ func TestWrongClockIsNotCalledExpiredSession(t *testing.T) {
 		}))
 		defer server.Close()
 		env := map[string]string{"HOME": t.TempDir()}
-		f := New(&command.Call{Getenv: func(name string) string { return env[name] }})
+		f := New(&command.Call{Stdout: command.NewText(io.Discard), Getenv: func(name string) string { return env[name] }})
 		defer f.Close()
 		roots := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: server.Certificate().Raw})
 		login := wire.LoginAnswer{Token: "session", ExpiresAt: wire.Time{Time: time.Now().Add(-time.Hour)}}
