@@ -268,13 +268,26 @@ func TestArchiveCannotUnpackToMoreThanItsOrderSays(t *testing.T) {
 
 func TestPiecesOfArchiveResumeIndependently(t *testing.T) {
 	f := newFixture(t)
-	link := f.behindLink(badlink.Faults{ResetAfter: 3e6})
-	archive := randomBytes(2 * depot.FilesPiece)
-	files := f.send(archive)
-	up, _ := link.Bytes()
-	wantAtMost(t, "the upload", up, len(archive))
-	link.Set(badlink.Faults{})
-	if got, _, err := f.receive(files, t.TempDir()); err != nil || !bytes.Equal(got, archive) {
-		t.Fatalf("got %d bytes and %v", len(got), err)
+	room := f.room(depot.FilesLimit)
+	link := f.behindLink(badlink.Faults{})
+	slot := newObject().Slot
+	pieces := map[depot.Object]string{}
+	for number := range 2 {
+		o := depot.Object{Slot: slot, Stream: depot.Files, Number: number}
+		pieces[o] = string(randomBytes(2e6))
+		link.Set(badlink.Faults{OutageAfter: 1e6})
+		if err := f.put(room, o, pieces[o]); !errors.Is(err, depot.ErrUnreachable) {
+			t.Fatalf("want an outage, got %v", err)
+		}
+		f.awaitIdleUploads() // resuming any sooner would discard what is still in the socket's buffer
+	}
+	for o, data := range pieces {
+		link.Set(badlink.Faults{})
+		must(t, f.put(room, o, data))
+		up, _ := link.Bytes()
+		wantAtMost(t, "the rest of "+o.Name(), up, 1e6)
+		if got, err := f.Get(t.Context(), o); string(got) != data {
+			t.Errorf("got %d bytes and %v", len(got), err)
+		}
 	}
 }
