@@ -104,7 +104,7 @@ func (s *setup) upgradeServer(ctx context.Context, e *installenv.Env, installed 
 		return err
 	}
 	s.upgradedTo = version
-	s.say("upgraded the server from %s to %s", installed.PlanedVersion, version)
+	s.say("upgraded the server to %s", version)
 	return nil
 }
 
