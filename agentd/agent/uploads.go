@@ -26,8 +26,10 @@ func routeToDepot(store *credential.Store, via proxy.Setting, clockLag func() ti
 	return route
 }
 
-func (a *Agent) dialDepot(grant *wire.DepotGrant) outputupload.Storage {
-	return watchedWriter{depot.NewWriter(grant, a.depotRoute()), func(err error) {
+func (a *Agent) dialDepot(grant *wire.DepotGrant, stuck bool) outputupload.Storage {
+	route := a.depotRoute()
+	route.SaveTraffic = stuck // the watcher still probes both ports, at a rate that R45 allows
+	return watchedWriter{depot.NewWriter(grant, route), func(err error) {
 		a.depotWatch.Note(depot.Location{URL: grant.URL, Pin: grant.Pin}, err)
 	}}
 }

@@ -44,6 +44,7 @@ type job struct {
 
 	ticket  Ticket
 	ended   bool    // the session's output is complete
+	stuck   bool    // the retries have reached their longest pause
 	storage Storage // nil until it is needed, and after a failure
 }
 
@@ -108,6 +109,7 @@ func (j *job) upload(ctx context.Context) error {
 		}
 		failing = true
 		pause = retries.Next()
+		j.stuck = pause == longestRetry
 	}
 }
 
@@ -246,7 +248,7 @@ func (j *job) put(ctx context.Context, o depot.Object, body []byte, last bool) (
 		return 0, err
 	}
 	if j.storage == nil {
-		j.storage = j.Dial(&j.ticket.Depot.DepotGrant)
+		j.storage = j.Dial(&j.ticket.Depot.DepotGrant, j.stuck)
 	}
 	if kept || len(data) <= depot.SmallObject {
 		err = j.storage.Put(ctx, o, data)

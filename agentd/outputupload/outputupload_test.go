@@ -34,6 +34,7 @@ type machine struct {
 	parts    []depot.Part
 	complete bool
 	sent     map[string]bool // the different bytes that Put has got
+	dials    []bool          // whether each one was for a stuck upload
 }
 
 func must(t *testing.T, err error) {
@@ -62,7 +63,7 @@ func newMachine(t *testing.T, usedBytes int64) *machine {
 }
 
 func (m *machine) start() {
-	m.uploader = &Uploader{Sessions: m, Dial: func(*wire.DepotGrant) Storage { return m }, Paused: func() bool { return false }, PlaneNow: time.Now, Log: hclog.NewNullLogger()}
+	m.uploader = &Uploader{Sessions: m, Dial: m.dial, Paused: func() bool { return false }, PlaneNow: time.Now, Log: hclog.NewNullLogger()}
 	m.uploader.Init()
 	ctx, cancel := context.WithCancel(context.Background())
 	var running sync.WaitGroup
@@ -84,6 +85,13 @@ func (m *machine) Finished(string) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.finished
+}
+
+func (m *machine) dial(_ *wire.DepotGrant, stuck bool) Storage {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.dials = append(m.dials, stuck)
+	return m
 }
 
 func (m *machine) Close() {}
@@ -183,6 +191,28 @@ func TestLostAnswerAndRestartLoseNothing(t *testing.T) {
 		m.after(time.Minute, func() {})
 		m.after(longestRetry, func() { m.answer = nil })
 		m.want("one two$", false)
+	})
+}
+
+func TestOnlyLongFailuresCountAsStuck(t *testing.T) { // R45
+	synctest.Test(t, func(t *testing.T) {
+		m := newMachine(t, 0)
+		down := errors.New("no route")
+		for i, step := range []struct {
+			lasts time.Duration
+			stuck bool
+		}{{5 * time.Minute, false}, {15 * time.Minute, true}, {5 * time.Minute, false}} {
+			m.after(step.lasts, func() {
+				m.print("more")
+				m.answer = down
+			})
+			if m.dials[len(m.dials)-1] != step.stuck {
+				t.Errorf("step %d: got the dials %v", i, m.dials)
+			}
+			if step.stuck {
+				m.after(longestRetry, func() { m.answer = nil })
+			}
+		}
 	})
 }
 

@@ -33,8 +33,9 @@ const atOnce = 2
 // Uploader runs the uploads of a machine. Call Init before any other method.
 type Uploader struct {
 	Sessions Sessions
-	// Dial returns a connection with the machine's current proxy setting. It does not block.
-	Dial func(*wire.DepotGrant) Storage
+	// Dial returns a connection with the machine's current proxy setting. It does not block. "stuck" means that the upload
+	// has been failing for minutes.
+	Dial func(grant *wire.DepotGrant, stuck bool) Storage
 	// Paused reports whether the machine must send nothing now.
 	Paused func() bool
 	// Key returns the machine's signing key, or nil. The function can be nil too.

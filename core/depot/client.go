@@ -106,6 +106,9 @@ type Route struct {
 	ClockLag func() time.Duration
 	// Ports lets successive clients share what they learn about the network. It can be nil.
 	Ports *PortHistory
+	// SaveTraffic skips port 443, unless the last successful connection used it. If another server listens there, each
+	// attempt wastes a TLS hello.
+	SaveTraffic bool
 }
 
 // Client sends requests to a depot. It is safe for concurrent use. Its errors contain no token and no URL.
@@ -146,10 +149,12 @@ func newClient(url, pin string, route Route, dial dialFunc) *Client {
 		DisableCompression:     true,
 		ExpectContinueTimeout:  2 * time.Second,
 	}
-	if !(Location{URL: url, Pin: pin}).HasSecondPort() {
+	history := cmp.Or(route.Ports, new(PortHistory))
+	skipPlanePort := route.SaveTraffic && !history.usedPlanePort.Load()
+	if skipPlanePort || !(Location{URL: url, Pin: pin}).HasSecondPort() {
 		return &Client{url: url, pin: pin, transport: route.Proxy.Apply(transport, route.ProxyRoots)}
 	}
-	ports := &portDialer{open: route.Proxy.Tunnel(transport.DialContext, route.ProxyRoots), config: config, history: cmp.Or(route.Ports, new(PortHistory))}
+	ports := &portDialer{open: route.Proxy.Tunnel(transport.DialContext, route.ProxyRoots), config: config, history: history}
 	transport.DialTLSContext = ports.dial
 	return &Client{url: url, pin: pin, transport: transport, ports: ports}
 }

@@ -150,6 +150,19 @@ func TestClientFindsAndRemembersWorkingPort(t *testing.T) {
 	}
 }
 
+func TestSavingTrafficSkipsPlanePortUntilItHasWorked(t *testing.T) { // R45
+	synctest.Test(t, func(t *testing.T) {
+		h := newTwoPorts(t, "refuses", "works", CertificateName)
+		history := new(PortHistory)
+		for i, step := range []struct{ saveTraffic, works bool }{{true, false}, {false, true}, {true, true}} {
+			_, err := h.ask(t, Route{Ports: history, SaveTraffic: step.saveTraffic}, h.dial)
+			if sentHello := h.handshakes.Swap(0) > 0; (err == nil) != step.works || sentHello != step.works {
+				t.Errorf("step %d %+v: got %v, and sent a hello: %t", i, step, err, sentHello)
+			}
+		}
+	})
+}
+
 func TestFailureNamesBothPorts(t *testing.T) {
 	for name, c := range map[string]struct {
 		own, plane, commonName string
