@@ -8,15 +8,10 @@
 package wallclock
 
 import (
-	"context"
 	"encoding/binary"
-	"encoding/json"
 	"errors"
-	"fmt"
 	"os"
-	"os/exec"
 	"path/filepath"
-	"strings"
 	"time"
 )
 
@@ -26,78 +21,6 @@ const variable = "FLEET_TEST_WALLCLOCK"
 
 // hostFile is the offset file on a host of the lab, where a service does not pass its environment on.
 const hostFile = "/etc/fleet-test-wallclock"
-
-// overlay is a file that is added to the standard library's package time.
-const overlay = `package time
-
-import (
-	"syscall"
-	"unsafe"
-)
-
-var wallOffset = mapWallOffset()
-
-func mapWallOffset() *int64 {
-	none := new(int64)
-	name, ok := syscall.Getenv("` + variable + `")
-	if !ok {
-		name = "` + hostFile + `"
-	}
-	fd, err := syscall.Open(name, syscall.O_RDONLY|syscall.O_CLOEXEC, 0)
-	if err != nil && !ok {
-		return none
-	}
-	if err != nil {
-		panic("cannot open the wall clock: " + err.Error())
-	}
-	b, err := syscall.Mmap(fd, 0, 8, syscall.PROT_READ, syscall.MAP_SHARED)
-	if err != nil {
-		panic("cannot map the wall clock: " + err.Error())
-	}
-	syscall.Close(fd)
-	return (*int64)(unsafe.Pointer(&b[0]))
-}
-`
-
-// Build builds programs of this module in dir.
-func Build(ctx context.Context, dir string, names ...string) error {
-	out, err := exec.CommandContext(ctx, "go", "env", "GOROOT").Output()
-	if err != nil {
-		return err
-	}
-	src := filepath.Join(strings.TrimSpace(string(out)), "src", "time")
-	b, err := os.ReadFile(filepath.Join(src, "time.go"))
-	if err != nil {
-		return err
-	}
-	const before, after = "func Now() Time {\n\tsec, nsec, mono := runtimeNow()\n", "func Now() Time {\n\tsec, nsec, mono := runtimeNow()\n\tsec += *wallOffset\n"
-	patched := strings.Replace(string(b), before, after, 1)
-	if patched == string(b) {
-		return errors.New("cannot patch time.Now: its source code differs in this Go version")
-	}
-	patchedFile, added, list := filepath.Join(dir, "time.go.txt"), filepath.Join(dir, "wall.go.txt"), filepath.Join(dir, "overlay.json")
-	replace, err := json.Marshal(map[string]map[string]string{"Replace": {
-		filepath.Join(src, "time.go"):       patchedFile,
-		filepath.Join(src, "wall_fleet.go"): added,
-	}})
-	if err != nil {
-		return err
-	}
-	for file, content := range map[string]string{patchedFile: patched, added: overlay, list: string(replace)} {
-		if err := os.WriteFile(file, []byte(content), 0o600); err != nil {
-			return err
-		}
-	}
-	for _, name := range names {
-		// Nearly all packages import time, and must be compiled again. That is faster without optimization.
-		cmd := exec.CommandContext(ctx, "go", "build", "-gcflags", "all=-N -l -dwarf=false", "-overlay", list, "-o", filepath.Join(dir, name), "fleet.example/fleet/cmd/"+name)
-		cmd.Env = append(os.Environ(), "CGO_ENABLED=0")
-		if out, err := cmd.CombinedOutput(); err != nil {
-			return fmt.Errorf("cannot build %s: %w: %s", name, err, out)
-		}
-	}
-	return nil
-}
 
 // Clock is the wall clock of one machine.
 type Clock struct{ file string }
