@@ -7,6 +7,7 @@ import (
 	"math/rand/v2"
 	"slices"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"fleet.example/fleet/core/protocol/wire"
@@ -43,10 +44,12 @@ func TestLastMessageAboutEachMachineIsTrue(t *testing.T) {
 					for range 15 {
 						p.randomStep(random, machines)
 						time.Sleep(time.Duration(random.IntN(300)) * time.Second)
+						synctest.Wait() // a round can be due at the same instant
 					}
 					p.setOffline(false)
 					p.reject()
 					time.Sleep(15 * time.Minute)
+					synctest.Wait()
 					p.locked(p.checkBeliefs)
 				}
 			})
