@@ -3,9 +3,11 @@
 package cli_test
 
 import (
+	"fmt"
 	"net/http"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -56,11 +58,27 @@ func TestRollbackIsNoticedAndReplayed(t *testing.T) {
 	stolen.admit(p.client(session), "stolen")
 	retired := p.newBox()
 	retired.admit(p.client(session), "retired")
-	for _, id := range []string{"mistake", "wanted"} {
-		order := &wire.OrderSubmission{Machine: retired.id, ID: id, Content: secret.Of(id).Digest().Hex(), Sealed: []byte("age-encryption.org/v1\n" + id)}
+	kept := p.newBox()
+	kept.admit(p.client(session), "kept")
+	submit := func(id string) {
+		order := &wire.OrderSubmission{Machine: kept.id, ID: id, Content: secret.Of(id).Digest().Hex(), Sealed: []byte("age-encryption.org/v1\n" + id)}
 		order.ExpiresAt.Time = time.Now().Add(time.Hour)
 		if _, err := p.client(session).SubmitOrder(t.Context(), order); err != nil {
 			t.Fatal(err)
+		}
+	}
+	for _, id := range []string{"mistake", "second-mistake", "wanted"} {
+		submit(id)
+	}
+	wantVoided := func(want ...string) {
+		t.Helper()
+		overview, err := p.client(session).Overview(t.Context())
+		var got []string
+		for _, batch := range overview.FailedBatches {
+			got = append(got, fmt.Sprint(batch.ID, ":", batch.Voided))
+		}
+		if slices.Sort(got); err != nil || !slices.Equal(got, want) {
+			t.Errorf("want the cancelled orders %v to need attention, got %v, %v", want, got, err)
 		}
 	}
 	backup := filepath.Join(t.TempDir(), "backup.db")
@@ -84,12 +102,15 @@ func TestRollbackIsNoticedAndReplayed(t *testing.T) {
 	if _, err := workstation.Delete(t.Context(), stolen.id); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := workstation.CancelOrder(t.Context(), retired.id, "mistake"); err != nil {
+	if _, err := workstation.CancelOrder(t.Context(), kept.id, "mistake"); err != nil {
 		t.Fatal(err)
 	}
 	workstation.Close()
 	survivor := p.auditCopy(p.client(session), "audit.jsonl")
 	if _, err := p.client(session).Delete(t.Context(), retired.id); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := p.client(session).CancelOrder(t.Context(), kept.id, "second-mistake"); err != nil {
 		t.Fatal(err)
 	}
 	complete := p.auditCopy(p.client(session), "complete.jsonl")
@@ -104,6 +125,7 @@ func TestRollbackIsNoticedAndReplayed(t *testing.T) {
 	if !isReported() {
 		t.Fatal("the plane does not notice that it lost the workstation's last change")
 	}
+	submit("later")
 
 	other := newPlane(t)
 	recoverWith(fault.Refused, "--replay-audit FILE")
@@ -119,15 +141,13 @@ func TestRollbackIsNoticedAndReplayed(t *testing.T) {
 	if session = p.session(t, key); isReported() {
 		t.Error("the rollback is still reported after the recovery")
 	}
-	overview, err := p.client(session).Overview(t.Context())
-	if left := overview.FailedBatches; err != nil || len(left) != 1 || left[0].ID != "wanted" || left[0].Voided != 1 {
-		t.Errorf("want only the order that no user had cancelled to need attention, got %+v, %v", left, err)
-	}
+	wantVoided("second-mistake:1", "wanted:1")
 	recoverWith(fault.Refused, "already replayed", "--replay-audit", survivor)
 	recoverWith(0, "deleted      "+retired.id, "--replay-audit", complete)
 	if status, _, _ := retired.check(running); status != http.StatusGone {
 		t.Errorf("after the complete log, the deleted machine gets status %d, want 410", status)
 	}
+	wantVoided("wanted:1")
 	recoverWith(fault.Refused, "already replayed", "--replay-audit", complete)
 	if isReported() { // this also shows that the new login is still valid
 		t.Error("the complete log counts as a rollback")

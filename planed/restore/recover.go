@@ -169,6 +169,14 @@ var overriddenBy = map[string]string{"person.unlock": "person.lock", "person.rol
 // change identifies the audit entries with one action and subject.
 type change struct{ action, subject string }
 
+// subjectOf tells a machine's orders apart. Their entries all have the machine as their subject.
+func subjectOf(e wire.AuditEntry) string {
+	if strings.HasPrefix(e.Action, "order.") {
+		return e.Subject + "/" + e.Detail["order"]
+	}
+	return e.Subject
+}
+
 // replayInPlace replays the lost entries, except for the first "done" of them.
 func replayInPlace(ctx context.Context, st store.Store, lost []wire.AuditEntry, done int, r *Report, now time.Time) error {
 	r.Head = wire.AuditHead{Seq: lost[0].Seq - 1, Hash: lost[0].Prev}
@@ -178,7 +186,7 @@ func replayInPlace(ctx context.Context, st store.Store, lost []wire.AuditEntry, 
 	}
 	p := newReplay(st, r)
 	for _, e := range lost[done:] {
-		if !later[change{"order.submit", e.Subject}] { // otherwise the ID may belong to a newer order
+		if !later[change{"order.submit", subjectOf(e)}] { // otherwise the ID may belong to a newer order
 			if err := repeatCancellation(ctx, st, e); err != nil {
 				return fmt.Errorf("cannot replay audit entry %d: %w", e.Seq, err)
 			}
@@ -205,9 +213,12 @@ func repeatCancellation(ctx context.Context, st store.Store, e wire.AuditEntry) 
 		return nil
 	}
 	by := machine.By{Actor: e.Actor, Owner: true}
-	_, err := st.CancelOrder(ctx, strings.TrimPrefix(e.Subject, "machine:"), e.Detail["order"], "", by, e.At.Time)
+	o, err := st.CancelOrder(ctx, strings.TrimPrefix(e.Subject, "machine:"), e.Detail["order"], "", by, e.At.Time)
 	if errors.Is(err, store.ErrNotFound) || errors.Is(err, order.ErrStarted) || errors.Is(err, order.ErrEnded) {
 		return nil
+	}
+	if err == nil && o.Voided() { // by a recovery from a shorter log
+		_, err = st.DismissOrders(ctx, wire.Dismissal{Submitter: o.Submitter, Batch: o.BatchOrID(), Machine: o.Machine}, by, e.At.Time)
 	}
 	return err
 }
@@ -219,7 +230,9 @@ func changesSince(ctx context.Context, st rollback.Log, lost []wire.AuditEntry) 
 		change
 		at int64
 	}
-	timed := func(e wire.AuditEntry) timedChange { return timedChange{change{e.Action, e.Subject}, e.At.UnixMilli()} }
+	timed := func(e wire.AuditEntry) timedChange {
+		return timedChange{change{e.Action, subjectOf(e)}, e.At.UnixMilli()}
+	}
 	wasLost := map[timedChange]bool{}
 	for _, e := range lost {
 		wasLost[timed(e)] = true
@@ -230,7 +243,7 @@ func changesSince(ctx context.Context, st rollback.Log, lost []wire.AuditEntry) 
 		page, err := st.Audit(ctx, store.AuditFilter{After: seq, Limit: logPage})
 		for _, e := range page.Entries {
 			if !wasLost[timed(e)] {
-				changes[change{e.Action, e.Subject}] = true
+				changes[change{e.Action, subjectOf(e)}] = true
 			}
 			seq = e.Seq
 		}
