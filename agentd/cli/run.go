@@ -20,6 +20,7 @@ import (
 	"fleet.example/fleet/agentd/installation"
 	"fleet.example/fleet/agentd/logfile"
 	"fleet.example/fleet/agentd/oom"
+	"fleet.example/fleet/agentd/shim"
 	"fleet.example/fleet/agentd/stopfile"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
@@ -27,6 +28,9 @@ import (
 	"fleet.example/fleet/core/system/agentpath"
 	"fleet.example/fleet/core/text/printable"
 )
+
+// spareThreads lets a newly started agent check in and stop a job that has taken all of the account's tasks.
+const spareThreads = 8
 
 type runOptions struct {
 	listen string
@@ -93,6 +97,7 @@ func run(ctx context.Context, c *command.Call, opts runOptions, version string) 
 	os.Unsetenv(groupsEnv)
 	os.Unsetenv(childrenEnv)
 	os.Unsetenv(socketsEnv)
+	shim.ReserveThreads(spareThreads)
 	oom.Spare()
 	err = a.Run(ctx)
 	oom.Unspare(os.Getpid())

@@ -44,7 +44,7 @@ func Main() int {
 	ready := os.NewFile(readyFD, "ready")
 	in := bufio.NewReader(configInput())
 	warmUp()
-	reserveThreads()
+	ReserveThreads(spareThreads)
 	for n := 1; ; n++ {
 		cfg, err := readConfig(in)
 		if errors.Is(err, errNoSession) {

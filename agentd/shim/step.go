@@ -122,7 +122,7 @@ func stepMain(text string, argv []string) (exit int) {
 func (s Step) supervise(argv []string) Result {
 	caught := catchSignals()
 	adoptOrphans()
-	reserveThreads()
+	ReserveThreads(spareThreads)
 	syscall.CloseOnExec(stopFD)
 	j, err := startJob(argv, s.Cgroup)
 	if err != nil {

@@ -45,6 +45,8 @@ func TestJobAtTaskLimitRunsUntilUserStopsIt(t *testing.T) { // R34
 	w.must("fleet", "kill", "box", hog.ID)
 	w.waitForSleeps(h, 1011, 0)
 
+	w.onService(h, serviceScopes[1], `ctl show $name | grep -x NRestarts=0`)
+
 	t.Log("a command that exits at the limit keeps its workers")
 	w.must("fleet", "exec", "box", "--", "perl", "-e", `while (defined($child = fork)) { $child or exec "sleep", 1012 }`)
 	if n := w.sleeps(h, 1012); n < 300 {
