@@ -301,7 +301,7 @@ func TestCertificateIsUsedForTwoDaysAtMost(t *testing.T) { // R27
 	// maxLife applies.
 	long := a.answer(t, h, now, 8*time.Hour)
 	long.ExpiresAt = now.Add(century)
-	for life, bad := range map[time.Duration]wire.CertificateAnswer{8 * time.Hour: long, maxLife: a.answer(t, h, now, century)} {
+	for life, bad := range map[time.Duration]wire.CertificateAnswer{8 * time.Hour: long, 48 * time.Hour: a.answer(t, h, now, century)} {
 		if _, err := s.Certified(h, bad, "https://plane.example"); err != nil {
 			t.Fatal(err)
 		}

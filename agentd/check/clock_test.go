@@ -86,9 +86,9 @@ func TestCheckAfterWakeWaitsForClockUpToLimit(t *testing.T) { // R10, R17, R27
 		if n := len(p.times()); n != 2 {
 			t.Errorf("%d checks although the clock is right", n)
 		}
-		// If the clock is never synchronized, the check waits only for clock.Settle.
+		// If the clock is never synchronized, the check waits only for 20 seconds.
 		h.change(func() { h.asleep += time.Hour; h.synced = false })
-		time.Sleep(wakeEvery + clock.Settle + 2*time.Second)
+		time.Sleep(wakeEvery + 22*time.Second)
 		if n := len(p.times()); n != 3 {
 			t.Errorf("%d checks after the limit", n)
 		}

@@ -251,7 +251,7 @@ func TestMachineReturnsToCredentialThatLasted(t *testing.T) { // R21
 			s.Advance(t.Context(), p, request)
 		}
 		check(nil)
-		now = now.Add(lastsAfter)
+		now = now.Add(24 * time.Hour)
 		check(nil)
 		backup := *p
 		for i := range rotations {
@@ -275,7 +275,7 @@ func TestMachineReturnsToCredentialThatLasted(t *testing.T) { // R21
 		for range 10 {
 			check(&asked)
 		}
-		now = now.Add(lastsAfter)
+		now = now.Add(24 * time.Hour)
 		s = Open(d)
 		for range 10 {
 			check(&asked)

@@ -322,7 +322,7 @@ func TestTrustInPreviousPlaneEndsWithSystemRoots(t *testing.T) { // R26
 			if moved, err := s.move(t.Context(), signed(t, dana, wire.NamespaceMaterial, movedTo(2, placeB, placeA)), works); !moved || err != nil {
 				t.Fatalf("move: got moved %v, error %v; want moved = true and no error", moved, err)
 			}
-			time.Sleep(askPreviousFor - time.Minute)
+			time.Sleep(30*24*time.Hour - time.Minute)
 			if !s.TrustsPrevious() || !Open(d).TrustsPrevious() {
 				t.Errorf("own roots %v: the previous plane is not asked", own)
 			}
@@ -346,7 +346,7 @@ func TestTrustInReplacedRootEnds(t *testing.T) { // R26
 				t.Fatalf("move: got moved %v, error %v; want moved = true and no error", moved, err)
 			}
 		}
-		time.Sleep(askPreviousFor - time.Minute)
+		time.Sleep(30*24*time.Hour - time.Minute)
 		if !s.TrustsPrevious() {
 			t.Error("the machine cannot learn that the rotation was aborted")
 		}
