@@ -1,0 +1,37 @@
+package agent
+
+import (
+	"errors"
+	"testing"
+	"testing/synctest"
+
+	"github.com/hashicorp/go-hclog"
+
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/agentpath"
+)
+
+func TestSecondAgentDoesNotStart(t *testing.T) { // R29
+	synctest.Test(t, func(t *testing.T) {
+		dirs := agentpath.Dirs{Data: t.TempDir()}
+		for _, want := range []error{nil, ErrRunning} {
+			unlock, err := (&Agent{Dirs: dirs, Log: hclog.NewNullLogger()}).lock(t.Context())
+			if err == nil {
+				t.Cleanup(unlock)
+			}
+			if !errors.Is(err, want) {
+				t.Errorf("got %v, want %v", err, want)
+			}
+		}
+	})
+}
+
+func TestDrainAndUnknownPlaneTimeHoldOrders(t *testing.T) { // R37, R43
+	for draining, want := range map[bool]string{true: wire.CodeDraining, false: wire.CodeClockSkew} {
+		a := new(Agent)
+		a.draining.Store(draining)
+		if got := a.holdsOrders(); got != want {
+			t.Errorf("got %q, want %q", got, want)
+		}
+	}
+}

@@ -1,0 +1,67 @@
+package agent
+
+import (
+	"crypto/ed25519"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"testing"
+	"time"
+
+	"github.com/hashicorp/go-hclog"
+	"golang.org/x/crypto/ssh"
+
+	"fleet.example/fleet/agentd/session"
+	"fleet.example/fleet/agentd/shim"
+	"fleet.example/fleet/agentd/signers"
+	"fleet.example/fleet/core/protocol/signerfile"
+	"fleet.example/fleet/core/protocol/wire"
+)
+
+func TestRelayedSessionEndsWithItsSigner(t *testing.T) { // R50
+	for _, state := range []string{"trusted", "removed", "restricted", "cancelled"} {
+		a, key := agentWithSigner(t)
+		other, _ := ssh.NewPublicKey(make(ed25519.PublicKey, ed25519.PublicKeySize))
+		guest := signerfile.Of(other)
+		guest.OrdersOnly = state == "restricted"
+		if state != "removed" {
+			if _, err := signers.Set(a.Dirs.Data, []wire.Signer{signerfile.Of(key.PublicKey()), guest}, signers.Now); err != nil {
+				t.Fatal(err)
+			}
+		}
+		a.sessions = &session.Manager{Dir: filepath.Join(a.Dirs.Data, "sessions"), Run: t.TempDir(), Log: hclog.NewNullLogger()}
+		id, relay := wire.NewSessionID(), wire.NewSessionID()
+		dir, relayDir := filepath.Join(a.sessions.Dir, id), filepath.Join(a.sessions.Dir, relay)
+		record := fmt.Appendf(nil, `{"id": %q, "meeting": {"session": %q, "signer": %q}}`, id, relay, guest.Fingerprint)
+		err := errors.Join(
+			os.MkdirAll(filepath.Join(dir, filepath.Dir(shim.SavedFile)), 0o700),
+			os.MkdirAll(relayDir, 0o700),
+			os.WriteFile(filepath.Join(dir, "record"), record, 0o600),
+			shim.Mark(dir, shim.SavedFile), // counts as running without a session host
+		)
+		if state == "cancelled" {
+			err = errors.Join(err, shim.Mark(relayDir, shim.StopFile))
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+		a.endUntrustedSessions()
+		a.sessions.Close()
+		if ended := shim.Marked(dir, shim.StopFile); ended == (state == "trusted") {
+			t.Errorf("%s: got ended %t", state, ended)
+		}
+	}
+}
+
+func TestExpiredRelayDoesNotStart(t *testing.T) { // R50
+	now := time.Unix(1e9, 0)
+	s := &orderSessions{sessions: &session.Manager{Dir: t.TempDir()}, planeNow: func() time.Time { return now }}
+	for _, left := range []time.Duration{time.Second, 0, -time.Second} {
+		// A relay that has not expired fails later, because the machine has no signing key.
+		err := s.startRelay(t.Context(), &wire.Order{Relay: &wire.OrderRelay{Until: wire.HashedTime{Time: now.Add(left)}}}, "", nil)
+		if (refusalCode(err) == wire.OrderExpiredCode) != (left <= 0) {
+			t.Errorf("%v left: got %v", left, err)
+		}
+	}
+}

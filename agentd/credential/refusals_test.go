@@ -1,0 +1,76 @@
+package credential
+
+import (
+	"encoding/json"
+	"os"
+	"testing"
+
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/secret"
+)
+
+// garbling is a disk that returns other content for one file.
+type garbling struct {
+	*disk
+	name string
+}
+
+func (g garbling) Read(name string) ([]byte, error) {
+	if name == g.name {
+		return []byte("garbled"), nil
+	}
+	return g.disk.Read(name)
+}
+
+func TestReplaceReadsFileBack(t *testing.T) { // R21
+	for garbled, want := range map[string]bool{"other": true, "file.tmp": false, "file": false} {
+		if err := Replace(garbling{newDisk(), garbled}, "file", []byte("new")); (err == nil) != want {
+			t.Errorf("%s is garbled: got %v", garbled, err)
+		}
+	}
+}
+
+func TestCredentialFileIsPrivate(t *testing.T) { // R1
+	dir := Dir(t.TempDir())
+	if err := Replace(dir, CurrentFile, []byte("secret")); err != nil {
+		t.Fatal(err)
+	}
+	if info, err := os.Stat(dir.path(CurrentFile)); err != nil || info.Mode() != 0o600 {
+		t.Fatalf("got %v, error %v", info, err)
+	}
+	if err := os.Chmod(dir.path(CurrentFile), 0o640); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := dir.Read(CurrentFile); err == nil {
+		t.Error("a file that the group can read is used")
+	}
+}
+
+func TestDamagedCredentialIsRecognized(t *testing.T) { // R21
+	for name, damage := range map[string]func(*file){
+		"intact":     func(*file) {},
+		"secret":     func(f *file) { f.Secret = "fm_b" },
+		"machine":    func(f *file) { f.Machine = "x" },
+		"generation": func(f *file) { f.Generation = 0 },
+		"schema":     func(f *file) { f.Schema = "x" },
+	} {
+		f := file{Schema: fileSchema, Machine: wire.NewMachineID(), Generation: 1, Secret: "fm_a", Digest: secret.Of("fm_a").Digest().Hex()}
+		damage(&f)
+		text, _ := json.Marshal(f)
+		if got := IsCredential(text); got != (name == "intact") {
+			t.Errorf("%s: got %t", name, got)
+		}
+	}
+}
+
+func TestBehindPresentsNewerCredentialIfThereIsOne(t *testing.T) { // R22
+	for want, staged := range map[slot]*Credential{current: nil, next: {Generation: 3}} {
+		s := &Store{cursor: current}
+		s.loaded[current] = &Credential{Generation: 2, Secret: secret.New("fm_")}
+		s.loaded[next] = staged
+		s.Refused(*s.loaded[current], wire.CodeBehind)
+		if s.cursor != want || s.loaded[current] == nil || (s.state == wire.CredentialBehind) != (staged == nil) {
+			t.Errorf("got slot %d, state %q; want slot %d", s.cursor, s.state, want)
+		}
+	}
+}
