@@ -1,0 +1,25 @@
+package batch
+
+import (
+	"testing"
+
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/naming"
+	"fleet.example/fleet/core/workstation/localstate"
+	"fleet.example/fleet/core/workstation/lookup"
+)
+
+func TestSecretsAreWithheldFromUnconfirmedMachine(t *testing.T) { // R7, R48
+	r := newResults(t)
+	r.must(r.plane.Machines().KeepAudienceKey(r.machine, localstate.AudienceKey{Name: "web"}))
+	each := func(EachReceiver) (*wire.OrderEach, error) { return new(wire.OrderEach), nil }
+	for flag, job := range map[string]*Job{"--env-file": {SecretEnv: true}, "--each": {Each: each}} {
+		for label, want := range map[string]bool{"site": true, naming.UnconfirmedLabel: false} {
+			c := &Client{Finder: &Finder{Plane: r.plane}, AssumedLabels: map[string]map[string]string{r.machine: {label: "x"}}}
+			a := &Addressee{Machine: lookup.Machine{ID: r.machine, Name: "web"}, job: job}
+			if err := c.addSecrets(a); (err == nil) != want {
+				t.Errorf("%s, label %s: got %v", flag, label, err)
+			}
+		}
+	}
+}

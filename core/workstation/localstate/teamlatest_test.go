@@ -1,0 +1,50 @@
+package localstate
+
+import (
+	"encoding/json"
+	"encoding/pem"
+	"net/http"
+	"net/http/httptest"
+	"testing"
+
+	"fleet.example/fleet/core/client/planeclient"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/machinekey"
+	"fleet.example/fleet/core/protocol/teamlist"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/secret"
+	"fleet.example/fleet/core/workstation/teamdir"
+)
+
+func TestNothingIsEncryptedUnderOutdatedList(t *testing.T) { // R46
+	key, _ := machinekey.Derive(secret.Of("seed"), "one")
+	inForce, id := firstListInForce(t), wire.NewMachineID()
+	first := inForce.Head.Digest
+	for list, want := range map[teamlist.Digest]string{first: "", teamlist.File("later").Digest(): "team_list_older"} {
+		report := wire.MachineSigners{Team: &wire.TeamReport{Identity: string(first), List: string(list), Number: 2}}
+		report.Team.Signature, _ = key.Sign(machinekey.Signers, id, report.Statement())
+		server := httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+			w.Header().Set("Content-Type", "application/json")
+			found := wire.ResolvedWord{Word: id, Machine: wire.Machine{ID: id}, Signers: &report}
+			json.NewEncoder(w).Encode(wire.Resolved{Schema: wire.SchemaResolved, Found: []wire.ResolvedWord{found}})
+		}))
+		t.Cleanup(server.Close)
+		roots := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: server.Certificate().Raw})
+		client, err := planeclient.New(planeclient.Options{URL: server.URL, RootsPEM: string(roots)})
+		if err != nil {
+			t.Fatal(err)
+		}
+		p := &Plane{dir: t.TempDir()}
+		p.team.view = &teamdir.View{Chain: &teamdir.ChainView{Identity: first, Pin: first}}
+		p.team.view.List.Number = 1
+		p.team.shared = map[string]sharedMachine{id: {Key: key.Public()}}
+		p.team.inForce = inForce
+		if err := p.Lists().CheckLatestOfTeam(t.Context(), client, nil); fault.CodeOf(err) != want {
+			t.Errorf("got %v, want code %q", err, want)
+		}
+		p.team.view.Chain.Withheld = true
+		if p.Lists().CheckLatestOfTeam(t.Context(), client, nil) == nil {
+			t.Error("an undecided fork is accepted")
+		}
+	}
+}

@@ -1,0 +1,48 @@
+package release
+
+import (
+	"crypto/ed25519"
+	"testing"
+
+	"golang.org/x/crypto/ssh"
+
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/teamlist"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/batch"
+	"fleet.example/fleet/core/workstation/release/history"
+	"fleet.example/fleet/core/workstation/release/planner"
+	"fleet.example/fleet/core/workstation/release/storage"
+)
+
+// publicOnly is a key that cannot sign.
+type publicOnly struct {
+	batch.Key
+	public ssh.PublicKey
+}
+
+func (k publicOnly) PublicKey() (ssh.PublicKey, error) { return k.public, nil }
+
+func TestLimitedKeyCannotManageRelease(t *testing.T) { // R53
+	public, _ := ssh.NewPublicKey(make(ed25519.PublicKey, ed25519.PublicKeySize))
+	full := wire.Signer{Fingerprint: ssh.FingerprintSHA256(public)}
+	r := &history.Release{Name: "till", Rights: history.Rights{Keys: []teamlist.Key{{Signer: full}}}}
+	client := &batch.Client{Key: publicOnly{public: public}}
+	b := &Book{client: client, shelf: &storage.Shelf{Client: client}, releases: []*history.Release{r}}
+	if err := b.beginBack(r); err != nil {
+		t.Fatal(err)
+	}
+	r.Rights.Keys[0].OrdersOnly = true
+	r.Rights.Keys[0].Limits = &wire.SignerLimits{Releases: []string{"till"}}
+	errs := map[string]error{"back": b.beginBack(r)}
+	_, errs["promote"] = b.PlanPromote(t.Context(), r, planner.Promotion{}, planner.PromoteOptions{})
+	_, errs["rm"] = b.Remove(t.Context(), r)
+	_, errs["get"] = b.Get(t.Context(), r, "v1", t.TempDir(), false)
+	_, errs["keep"] = b.ReasonsToKeep(r)
+	_, errs["sync"] = b.Sync(t.Context(), Sync{})
+	for verb, err := range errs {
+		if fault.CodeOf(err) != wire.CodeForbidden {
+			t.Errorf("%s: got %v", verb, err)
+		}
+	}
+}

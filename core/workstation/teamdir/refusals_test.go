@@ -1,0 +1,54 @@
+package teamdir
+
+import (
+	"crypto/rand"
+	"testing"
+	"time"
+)
+
+func TestUnchainedListMustFollowItsPredecessor(t *testing.T) { // R46
+	dana := newPerson(t, "dana")
+	for name, edit := range map[string]func(previous, next *List){
+		"valid":                       func(_, _ *List) {},
+		"signer was no administrator": func(l, _ *List) { l.Members[0].Admin = false },
+		"signer was limited":          func(l, _ *List) { limiting(dana, "uptime")(&l.Roster) },
+		"other predecessor":           func(_, l *List) { l.Previous = "other" },
+		"other team":                  func(_, l *List) { l.Team = rand.Text() },
+		"other number":                func(_, l *List) { l.Number++ },
+		"other kind":                  func(_, l *List) { l.Kind = KindComputer },
+		"no administrator":            func(_, l *List) { l.Members[0].Admin = false },
+	} {
+		previous := &signedList{List: List{Header: Header{Kind: KindList, Team: rand.Text(), Number: 1}}, digest: "first"}
+		adding(dana, true)(&previous.Roster)
+		next := previous.Clone()
+		next.Number = 2
+		next.Previous = previous.digest
+		edit(&previous.List, &next)
+		dir := t.TempDir()
+		must(t, write(Writer{Accepted: &Accepted{View: View{Dir: dir}}, Key: ownKey{dana}}, listFile(2), next))
+		if _, err := readList(dir, previous); (err == nil) != (name == "valid") {
+			t.Errorf("%s: got %v", name, err)
+		}
+	}
+}
+
+func TestInvitationEndsAfterAWeekOrWithEitherKey(t *testing.T) { // R46
+	const week = 7 * 24 * time.Hour
+	_, ada, mo := newTeam(t)
+	now := time.Now()
+	must(t, ada.writer().Invite([]Key{{Fingerprint: mo.fingerprint()}}, mo.own.Reader(), now))
+	accepted := ada.writer().Accepted
+	for age, want := range map[time.Duration]int{week - time.Second: 1, week: 0} {
+		if open := accepted.openInvitations(now.Add(age)); len(open) != want {
+			t.Errorf("after %v: got %d open invitations", age, len(open))
+		}
+	}
+	for _, c := range []*computer{ada, mo} {
+		_, key := accepted.View.Holder(c.fingerprint())
+		key.Limited = true
+		if len(accepted.openInvitations(now)) > 0 {
+			t.Errorf("the invitation is open although %s is limited", c.name)
+		}
+		key.Limited = false
+	}
+}
