@@ -1,0 +1,175 @@
+package server
+
+import (
+	"archive/tar"
+	"bytes"
+	"errors"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"golang.org/x/crypto/ssh"
+
+	"fleet.example/fleet/core/depot"
+	"fleet.example/fleet/core/protocol/restoremark"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/secret"
+)
+
+// reserveAs returns a reservation that lasts an hour.
+func (f *fixture) reserveAs(by ssh.Signer) depot.Reservation {
+	room, err := f.Reserve(f.t.Context(), need(by, wire.NamespaceRoom, time.Hour, f.config.LimitBytes))
+	must(f.t, err)
+	return room
+}
+
+func TestExpiredKeyStoresNothing(t *testing.T) { // R37, R46
+	f := newStoredTeam(t)
+	room := f.reserveAs(f.job)
+	must(t, f.put(room, newObject(), "in time"))
+	f.ahead.Store(int64(11 * time.Minute))
+	wantStatus(t, f.put(room, newObject(), "late"), http.StatusForbidden)
+	_, err := f.Reserve(t.Context(), need(f.job, wire.NamespaceRoom, time.Hour, 1))
+	wantStatus(t, err, http.StatusForbidden)
+}
+
+func TestEveryWriteRequiresItsSlotToken(t *testing.T) { // R37, R39
+	f := newStoredTeam(t)
+	terms := depot.Terms{Until: time.Now().Add(time.Hour), LimitBytes: 1 << 20, Signer: f.first.Signer}
+	room, slot := depot.NewRoom(f.server.identity.secret, terms), depot.RandomSlot()
+	valid := room.Token(slot).Reveal()
+	object := depot.Object{Slot: slot, Stream: depot.Output}.Name()
+	directory, _, _ := strings.Cut(object, "/")
+	for name, token := range map[string]string{
+		"valid":         valid,
+		"missing":       "",
+		"other slot":    room.Token(depot.RandomSlot()).Reveal(),
+		"other depot":   depot.NewRoom(secret.New(""), terms).Token(slot).Reveal(),
+		"altered terms": "1" + valid,
+	} {
+		for _, path := range []string{depot.PathObjects + object, depot.PathUploads + object, depot.PathOutputs + directory} {
+			r := httptest.NewRequest("PUT", path, strings.NewReader("x"))
+			r.Header.Set("Authorization", "Bearer "+token)
+			r.Header.Set(depot.HeaderUpload, strings.Repeat("a", 64))
+			r.Header.Set(depot.HeaderOffset, "0")
+			w := httptest.NewRecorder()
+			f.server.routes().ServeHTTP(w, r)
+			if (w.Code == http.StatusForbidden) == (name == "valid") {
+				t.Errorf("%s, %.12s: got %d", name, path, w.Code)
+			}
+		}
+	}
+}
+
+func TestRestoreSuspendsPassesRelaysAndInvitations(t *testing.T) { // R54
+	f := newStoredTeam(t)
+	pass := f.askForPass(http.StatusOK, f.member)
+	place, _ := f.relayRoom().NewPlace()
+	f.expect(http.StatusOK, "GET", f.directory(), pass, nil)
+	must(t, f.server.restored.Set(restoremark.State{Digest: secret.New("fd_").Digest().Hex()}))
+	f.expect(depot.StatusRestored, "GET", f.directory(), pass, nil)
+	f.expect(depot.StatusRestored, "POST", depot.PathSigners, "invitation", nil)
+	f.askForPass(depot.StatusRestored, f.member)
+	_, err := f.arrive(place, depot.Person)
+	wantStatus(t, err, depot.StatusRestored)
+}
+
+func TestOnlyAdministratorListsTeam(t *testing.T) { // R46
+	f := newStoredTeam(t)
+	list := func(status int, by ssh.Signer, pin string) bool {
+		body := signedBody(t, by, wire.NamespacePass, depot.PassRequest{Pin: pin, SignedAt: time.Now()})
+		return strings.Contains(f.expect(status, "POST", depot.PathOwnTeams, "", body), f.first.Team)
+	}
+	if !list(http.StatusOK, f.admin, f.server.Pin()) || list(http.StatusOK, f.member, f.server.Pin()) {
+		t.Error("want only the administrator to see the team")
+	}
+	list(http.StatusBadRequest, f.admin, "other")
+}
+
+func TestTeamRequestRequiresFullKey(t *testing.T) { // R46, R49
+	f := newStoredTeam(t)
+	for by, status := range map[ssh.Signer]int{f.member: http.StatusOK, f.job: http.StatusForbidden, f.viewer: http.StatusForbidden} {
+		f.expect(status, "POST", depot.PathTeam+"/"+f.first.Team+"/chain", "", signedBody(t, by, wire.NamespaceDepotTeam, depot.TeamRequest{Pin: f.server.Pin()}))
+	}
+}
+
+func TestDirectoryChangeIsEncryptedForCurrentKey(t *testing.T) { // R46
+	f := newStoredTeam(t)
+	pass := f.askForPass(http.StatusOK, f.member)
+	f.deposit(http.StatusOK, pass, f.first.Digest, depot.Pack{Key: f.first.DirectoryKey, Sealed: []byte("x")})
+	f.deposit(http.StatusConflict, pass, f.first.Digest, depot.Pack{Key: "former", Sealed: []byte("x")})
+	f.deposit(http.StatusConflict, pass, "", depot.Pack{Key: f.first.DirectoryKey, Sealed: []byte("x")})
+}
+
+func TestRemovedTeamStorageStaysPrivate(t *testing.T) { // R46
+	f := newStoredTeam(t)
+	pass := f.askForPass(http.StatusOK, f.member)
+	f.deposit(http.StatusOK, pass, f.first.Digest, depot.Pack{})
+	shelf := depot.PathShelves + depot.ShelfID(string(f.first.Digest))
+	f.expect(http.StatusOK, "GET", shelf, pass, nil)
+	f.expect(http.StatusUnauthorized, "GET", shelf, "", nil)
+	must(t, os.Remove(filepath.Join(f.server.teams, f.first.Team)))
+	f.expect(depot.StatusNoTeam, "GET", shelf, "", nil)
+}
+
+func TestLimitedKeyGetsQuarterOfSpace(t *testing.T) { // R52
+	f, job := newFixture(t), newSigner(t)
+	f.sendNewTeam(newSigner(t), job)
+	for size, want := range map[int64]error{1 << 20: nil, 1<<20 + 1: errShareUsed} {
+		err := f.server.withinShare(ssh.FingerprintSHA256(job.PublicKey()), size, 4<<20, func(bool) error { return nil })
+		if !errors.Is(err, want) {
+			t.Errorf("%d bytes: got %v, want %v", size, err, want)
+		}
+	}
+}
+
+func TestRelaySlotsAreLimited(t *testing.T) { // R50
+	var p places
+	for i := range 1001 {
+		if err := p.enter(placeKey{name: strconv.Itoa(i)}, time.Time{}, new(guest)); (err == nil) != (i < 1000) {
+			t.Fatalf("slot %d: got %v", i, err)
+		}
+	}
+}
+
+func TestDepotFilesArePrivate(t *testing.T) {
+	f := newStoredTeam(t)
+	for _, name := range []string{".", identityFile, teamsDir + "/" + f.first.Team} {
+		info, err := os.Stat(filepath.Join(f.config.Data, name))
+		must(t, err)
+		if info.Mode().Perm()&0o077 != 0 {
+			t.Errorf("%s has mode %v", name, info.Mode())
+		}
+	}
+}
+
+func TestVersionIsStoredOnlyUnderCurrentList(t *testing.T) { // R46
+	f := newStoredTeam(t)
+	shelf, room := f.Shelf(string(f.first.Digest)), f.reserveAs(f.member)
+	must(t, depot.SealedUnder(shelf, string(f.first.Digest)).Put(t.Context(), room, "a", []byte("x"), time.Time{}))
+	wantStatus(t, depot.SealedUnder(shelf, "other").Put(t.Context(), room, "b", []byte("x"), time.Time{}), http.StatusConflict)
+}
+
+func TestRestoreAcceptsOnlyDepotFiles(t *testing.T) { // R54
+	var saved bytes.Buffer
+	must(t, Backup(&saved, newFixture(t).config.Data))
+	for name, want := range map[string]bool{teamsDir + "/x": true, "other/x": false, "x": false} {
+		var extra bytes.Buffer
+		must(t, tar.NewWriter(&extra).WriteHeader(&tar.Header{Name: name}))
+		extra.Write(saved.Bytes())
+		if err := Restore(&extra, t.TempDir(), secret.Digest{}); (err == nil) != want {
+			t.Errorf("%s: got %v", name, err)
+		}
+	}
+}
+
+func TestLimitsOnUnknownCallersAreAsDocumented(t *testing.T) { // R19
+	if maxLingering != 96 || lingerAfter != 3*time.Second || maxUnverified != 16<<20 {
+		t.Errorf("got %d callers beyond %v, and %d bytes", maxLingering, lingerAfter, maxUnverified)
+	}
+}
