@@ -17,7 +17,6 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"fleet.example/fleet/contrib/test/golden"
-	"fleet.example/fleet/contrib/test/tier"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/planed/machine"
@@ -125,7 +124,6 @@ func (w *world) check(id string, k secret.Text, mark, body string) *httptest.Res
 // Every route is tried with every kind of principal. A principal is allowed to call
 // a route if the status is neither 401 nor 403.
 func TestRoutesAllowOnlyListedPrincipals(t *testing.T) { // R8
-	tier.Slow(t)
 	persons := []string{"owner", "member"}
 	read := append([]string{"token:read", "token:all"}, persons...)
 	anyone := append([]string{"token:read", "token:rotate", "token:order", "token:logs", "token:all"}, persons...)
@@ -227,6 +225,7 @@ func TestRoutesAllowOnlyListedPrincipals(t *testing.T) { // R8
 		"POST /v1/persons":                `{"name":"new","role":"member"}`,
 		"POST /v1/tokens":                 `{"name":"new","scopes":["read"],"expires_s":60}`,
 	}
+	w := newWorld(t, machine.Policy{Interval: 30 * time.Second})
 	for _, rt := range Routes {
 		name := rt.Method + " " + rt.Path
 		allowed, ok := may[name]
@@ -234,9 +233,9 @@ func TestRoutesAllowOnlyListedPrincipals(t *testing.T) { // R8
 			t.Errorf("%s: this test does not say who may call it", name)
 			continue
 		}
-		base := newWorld(t, machine.Policy{Interval: 30 * time.Second})
-		for kind := range base.creds {
-			w := newWorld(t, machine.Policy{Interval: 30 * time.Second})
+		for kind := range w.creds {
+			before, err := w.store.AuditHead(t.Context())
+			must(t, err)
 			path := strings.NewReplacer("rotations/{kind}", "rotations/gate", "{id}", w.id, "{machine}", w.id, "{name}", "read", "{submitter}", "owner", "{fingerprint}", "SHA256:x").Replace(rt.Path)
 			rec := w.do(rt.Method, path, w.creds[kind], bodies[name], wire.HeaderCheck, "instance=a; seq=1")
 			got := rec.Code != http.StatusUnauthorized && rec.Code != http.StatusForbidden
@@ -246,6 +245,11 @@ func TestRoutesAllowOnlyListedPrincipals(t *testing.T) { // R8
 			}
 			if got != want {
 				t.Errorf("%s as %s: %d %s", name, kind, rec.Code, rec.Body)
+			}
+			after, err := w.store.AuditHead(t.Context())
+			must(t, err)
+			if after != before { // the change could affect later requests
+				w = newWorld(t, machine.Policy{Interval: 30 * time.Second})
 			}
 		}
 	}

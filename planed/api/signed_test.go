@@ -37,6 +37,8 @@ func TestStatementRequiresOwnersSignature(t *testing.T) { // R26
 		Planes: []string{w.api.URL}, URL: "https://new.example", SignedAt: wire.HashedTime{Time: w.clock.Now()},
 	})
 	must(t, err)
+	young := newSoftKey(t)
+	w.giveKey("owner", young)
 	caller := &call{r: httptest.NewRequest("POST", "/", nil), who: store.Principal{Person: "owner"}}
 	for name, c := range map[string]struct {
 		by              ssh.Signer
@@ -44,6 +46,7 @@ func TestStatementRequiresOwnersSignature(t *testing.T) { // R26
 	}{
 		"valid":         {owner, wire.NamespaceMaterial, wire.MaterialURL},
 		"member":        {member, wire.NamespaceMaterial, wire.MaterialURL},
+		"new key":       {young, wire.NamespaceMaterial, wire.MaterialURL},
 		"unknown key":   {newSoftKey(t), wire.NamespaceMaterial, wire.MaterialURL},
 		"other purpose": {owner, wire.NamespaceLogin, wire.MaterialURL},
 		"other setting": {owner, wire.NamespaceMaterial, wire.MaterialTrust},

@@ -70,3 +70,20 @@ func TestLoginKeyIsOneKeyWithoutOptions(t *testing.T) { // R8
 		}
 	}
 }
+
+func TestLimiterKeepsKeyedHashForTenMinutes(t *testing.T) { // R18
+	const source = "192.0.2.1:1"
+	now := time.Now()
+	l := &Limiter{Now: func() time.Time { return now }}
+	l.Fail(source)
+	if l.source(source) == new(Limiter).source(source) {
+		t.Error("two limiters compute the same hash")
+	}
+	for _, want := range []int{1, 0} {
+		now = now.Add(5 * time.Minute)
+		l.Sweep()
+		if len(l.window) != want {
+			t.Errorf("got %d sources, want %d", len(l.window), want)
+		}
+	}
+}

@@ -32,9 +32,9 @@ func newPlane(t *testing.T) *Options {
 }
 
 // startServer runs a plane.
-func startServer(t *testing.T) *Server {
+func startServer(t *testing.T, o *Options) *Server {
 	t.Helper()
-	s, err := Start(newPlane(t))
+	s, err := Start(o)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -53,7 +53,7 @@ func startServer(t *testing.T) *Server {
 // A program on the same host opens many connections to the metrics port, or never finishes a
 // request. The plane closes these connections and still serves others.
 func TestMetricsPortClosesExcessAndSlowConnections(t *testing.T) {
-	s := startServer(t)
+	s := startServer(t, newPlane(t))
 	at := s.listeners[0].Addr().String() // the metrics port is opened first
 	open := func() net.Conn {
 		c, err := net.Dial("tcp", at)

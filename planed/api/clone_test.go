@@ -1,0 +1,36 @@
+package api
+
+import (
+	"encoding/json"
+	"strconv"
+	"testing"
+	"time"
+
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/secret"
+	"fleet.example/fleet/planed/machine"
+)
+
+func TestCloneGetsNoOrdersAfterThreeAlternations(t *testing.T) { // R28
+	for alternations, want := range map[int]string{2: "job", 3: ""} {
+		w := newWorld(t, machine.Policy{Interval: time.Minute})
+		var marks [2]string
+		for i := range len(marks) + alternations {
+			host := i % 2
+			header := wire.CheckHeader{Instance: "host" + strconv.Itoa(host), Seq: uint64(i + 1), Mark: marks[host]}
+			var response wire.CheckAnswer
+			must(t, json.Unmarshal(w.check(w.id, w.key, header.String(), "{}").Body.Bytes(), &response))
+			marks[host] = response.Mark
+			w.clock.Advance(time.Minute)
+		}
+		answer[wire.OrderRecord](w, "owner", "POST", wire.PathOrders, wire.OrderSubmission{
+			Machine: w.id, ID: "job", Content: secret.Of("job").Digest().Hex(),
+			Sealed: sealedPrefix, ExpiresAt: wire.Time{Time: w.clock.Now().Add(time.Hour)},
+		})
+		var offer wire.OrderOffer
+		must(t, json.Unmarshal(w.do("POST", wire.PathOrderClaim, w.creds["machine"], "{}").Body.Bytes(), &offer))
+		if offer.ID != want {
+			t.Errorf("%d alternations: got order %q, want %q", alternations, offer.ID, want)
+		}
+	}
+}

@@ -1,0 +1,62 @@
+package api
+
+import (
+	"context"
+	"encoding/json"
+	"net/http"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/planed/admin"
+	"fleet.example/fleet/planed/machine"
+	"fleet.example/fleet/planed/replica"
+)
+
+// replica returns another API on the same store. Replicas share the key in dir.
+func (w *world) replica(dir, name string) *world {
+	board, err := replica.OpenBoard(w.t.Context(), w.store, dir)
+	must(w.t, err)
+	config := w.api.Config
+	config.Member = &replica.Member{
+		Board: board, Log: config.Log,
+		CatchUp:  func(context.Context) error { return nil },
+		Describe: func() admin.Replica { return admin.Replica{Name: name} },
+	}
+	must(w.t, config.Member.Join(w.t.Context()))
+	other := *w
+	other.api = New(config)
+	other.h = other.api.Handler()
+	return &other
+}
+
+func TestSignatureWorksOnceAcrossReplicas(t *testing.T) { // R37
+	synctest.Test(t, func(t *testing.T) {
+		w, dir := newWorld(t, machine.Policy{}), t.TempDir()
+		a, b := w.replica(dir, "a"), w.replica(dir, "b")
+		key := w.newUser("dana", wire.RoleOwner)
+		request := a.loginRequest(key)
+		rec := b.do("POST", wire.PathLogin, "", request)
+		w.expect("first login", rec, http.StatusOK)
+		var session wire.LoginAnswer
+		must(t, json.Unmarshal(rec.Body.Bytes(), &session))
+		w.clock.Advance(time.Minute)
+		must(t, w.store.SweepShared(t.Context(), w.clock.Now()))
+		w.expect("login on the other replica", a.do("POST", wire.PathLogin, "", request), http.StatusUnauthorized)
+
+		const body = `{"name":"new","role":"member"}`
+		signature := a.sign(key, "POST", wire.PathPersons, body)
+		w.expect("first change", b.do("POST", wire.PathPersons, session.Token, body, wire.HeaderSignature, signature), http.StatusOK)
+		w.expect("change on the other replica", a.do("POST", wire.PathPersons, session.Token, body, wire.HeaderSignature, signature), http.StatusForbidden)
+	})
+}
+
+func TestOutdatedReplicaServesNobody(t *testing.T) { // R22, R23
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, machine.Policy{}).replica(t.TempDir(), "a")
+		w.expect("up to date", w.do("GET", wire.PathWhoami, w.creds["owner"], ""), http.StatusOK)
+		time.Sleep(10 * time.Second)
+		w.expect("outdated", w.do("GET", wire.PathWhoami, w.creds["owner"], ""), http.StatusServiceUnavailable)
+	})
+}

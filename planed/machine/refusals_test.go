@@ -1,0 +1,60 @@
+package machine
+
+import (
+	"errors"
+	"testing"
+	"time"
+
+	"fleet.example/fleet/core/protocol/wire"
+)
+
+func TestRotationByAgeSkipsSuspectedClone(t *testing.T) { // R28
+	for suspected, want := range map[bool]error{false: nil, true: ErrCloneSuspected} {
+		r := Row{CloneSuspected: suspected}
+		_, err := r.Ask(By{Owner: true}, Wish{Kind: wire.RequestRotate, OlderThan: time.Hour}, time.Now())
+		if !errors.Is(err, want) {
+			t.Errorf("got %v, want %v", err, want)
+		}
+	}
+}
+
+func TestRestoreDoesNotRotateSuspectedClone(t *testing.T) { // R28
+	for _, cloned := range []bool{false, true} {
+		var r Row
+		_, err := r.Revive(By{Owner: true}, Revival{Rotated: true, Cloned: cloned}, time.Now())
+		if err != nil || r.Asked.Rotate.IsZero() != cloned {
+			t.Errorf("cloned %t: got request %v, error %v", cloned, r.Asked.Rotate, err)
+		}
+	}
+}
+
+func TestOnlyExactEchoClearsRequest(t *testing.T) { // R16
+	at := time.Now()
+	for _, off := range []time.Duration{0, -time.Millisecond, time.Millisecond} {
+		r, echo := Row{Asked: Asked{Logs: at, Probe: at, Rotate: at}}, at.Add(off)
+		want := r.Asked
+		if off == 0 {
+			want = Asked{}
+		}
+		r.answer(wire.Requests{Logs: &echo, Probe: &echo, Rotate: &echo})
+		if r.Asked != want {
+			t.Errorf("echo off by %v: got %+v", off, r.Asked)
+		}
+	}
+}
+
+func TestUnknownStopReasonCountsAsSignal(t *testing.T) { // R11
+	for reported, want := range map[string]string{wire.ReasonReboot: wire.ReasonReboot, "other": wire.ReasonSignal} {
+		if got := stopReason(reported); got != want {
+			t.Errorf("got %q, want %q", got, want)
+		}
+	}
+}
+
+func TestReportedCodeContainsNoAddress(t *testing.T) { // R18
+	for reported, want := range map[string]string{"acme.down": "acme.down", "192.0.2.7": "unnamed"} {
+		if got := Code(reported); got != want {
+			t.Errorf("got %q, want %q", got, want)
+		}
+	}
+}

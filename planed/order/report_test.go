@@ -1,0 +1,40 @@
+package order
+
+import (
+	"testing"
+
+	"fleet.example/fleet/core/protocol/wire"
+)
+
+func TestTerminatedOrderNeverSucceeds(t *testing.T) { // R43
+	for code, want := range map[string]bool{"": true, wire.OrderStopped: false} {
+		o := Order{State: wire.OrderRunning}
+		o.Report(&wire.OrderReport{State: wire.OrderDone, Code: code, Exit: new(0)}, now)
+		if o.Succeeded() != want {
+			t.Errorf("code %q: got exit %d", code, *o.Exit)
+		}
+	}
+}
+
+func TestStartOfRelayIsAudited(t *testing.T) { // R50
+	for _, relay := range []bool{false, true} {
+		o := Order{State: wire.OrderClaimed, Terms: Terms{Relay: relay}}
+		_, events := o.Report(&wire.OrderReport{State: wire.OrderRunning}, now)
+		if audited := len(events) == 1 && events[0].Action == "meeting.begin"; audited != relay {
+			t.Errorf("relay %t: got %+v", relay, events)
+		}
+	}
+}
+
+func TestRelayPassesDrainAndBlocksNothing(t *testing.T) { // R50
+	for _, relay := range []bool{false, true} {
+		q := ruledQueue("claimed repair,alone")
+		q[0].Terms.Relay = relay
+		if holdsBack(wire.CodeDraining, q[0].Terms) == relay {
+			t.Errorf("relay %t: a drain must hold only other orders", relay)
+		}
+		if got := Next(q, holding(q, ""), now); (got == 1) != relay {
+			t.Errorf("relay %t: entry %d is next", relay, got)
+		}
+	}
+}

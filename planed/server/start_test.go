@@ -1,0 +1,97 @@
+package server
+
+import (
+	"bytes"
+	"errors"
+	"net/http"
+	"os"
+	"path/filepath"
+	"testing"
+	"time"
+
+	"github.com/hashicorp/go-hclog"
+
+	"fleet.example/fleet/core/protocol/restoremark"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/secret"
+	"fleet.example/fleet/planed/datadir"
+	"fleet.example/fleet/planed/gatetoken"
+)
+
+func TestStartEnablesChecksInAPI(t *testing.T) { // R26, R54, R55
+	o := newPlane(t)
+	o.GateFile = filepath.Join(o.Dir, "gate")
+	must(t, gatetoken.Make(o.GateFile, 1))
+	o.RequireTouch = true
+	o.CertificateLife = time.Hour
+	must(t, restoremark.Open(o.Dir).Set(restoremark.State{Digest: secret.New("fi_").Digest().Hex()}))
+	a := startServer(t, o).api
+	for name, enabled := range map[string]bool{
+		"gate token":       a.Gate != nil,
+		"touch":            a.RequireTouch,
+		"certificate life": a.CertificateLife == time.Hour,
+		"restore lock":     errors.Is(a.Restored.Check(""), restoremark.ErrRestored),
+		"receipts":         a.Rollback != nil && len(a.Rollback.Key) >= 16,
+		"URL":              a.Place != nil,
+		"roots":            a.Trust != nil,
+	} {
+		if !enabled {
+			t.Errorf("%s: not enabled", name)
+		}
+	}
+}
+
+func TestReceiptKeyIsUniqueAndSurvivesRestart(t *testing.T) { // R55
+	keyIn := func(dir string) string { return string((&Server{opts: &Options{Dir: dir}}).receiptKey()) }
+	dir := t.TempDir()
+	first := keyIn(dir)
+	if keyIn(dir) != first {
+		t.Error("a restart changes the key")
+	}
+	if keyIn(t.TempDir()) == first {
+		t.Error("two planes have the same key")
+	}
+	must(t, os.Truncate(filepath.Join(dir, datadir.FileReceiptKey), 0))
+	if keyIn(dir) == "" {
+		t.Error("an empty key is accepted")
+	}
+}
+
+func TestHTTPErrorsContainNoAddresses(t *testing.T) { // R18
+	o := newPlane(t)
+	file, err := os.Create(filepath.Join(t.TempDir(), "log"))
+	must(t, err)
+	t.Cleanup(func() { file.Close() })
+	o.Log = hclog.New(&hclog.LoggerOptions{Output: file, Level: hclog.Debug})
+	p := runPlane(t, o)
+	for _, server := range []*http.Server{p.public, p.mtls, p.metrics} {
+		server.ErrorLog.Print("http: TLS handshake error from 192.0.2.7:4711: EOF")
+	}
+	text, err := os.ReadFile(file.Name())
+	must(t, err)
+	if bytes.Count(text, []byte("error from [address]")) != 3 {
+		t.Errorf("want three redacted lines, got:\n%s", text)
+	}
+}
+
+func TestDataDirectoryIsPrivate(t *testing.T) { // R8
+	o := newPlane(t)
+	startServer(t, o)
+	for _, name := range []string{".", "root.key", "intermediate.key", "owner.invite", datadir.FileStore, datadir.FileReceiptKey, datadir.FileSocket} {
+		info, err := os.Stat(filepath.Join(o.Dir, name))
+		must(t, err)
+		if info.Mode().Perm()&0o077 != 0 {
+			t.Errorf("%s has mode %v", name, info.Mode())
+		}
+	}
+}
+
+func TestMoveRequiresStatementForThisPlane(t *testing.T) { // R26
+	o := newPlane(t)
+	s := startServer(t, o)
+	for plane, want := range map[string]bool{o.Plane.URL: true, "https://other.example": false} {
+		if err := s.place.Check(&wire.Statement{Planes: []string{plane}, URL: "https://new.example"}); (err == nil) != want {
+			t.Errorf("%s: got %v", plane, err)
+		}
+	}
+}

@@ -1,0 +1,42 @@
+package web
+
+import (
+	"net/http"
+	"testing"
+
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/secret"
+	"fleet.example/fleet/planed/machine"
+	"fleet.example/fleet/planed/store"
+)
+
+func TestLimitAppliesToBrowserSession(t *testing.T) { // R46
+	s := newSite(t)
+	key := store.AccessKey{Fingerprint: "SHA256:board", Key: "k", View: true}
+	_, err := s.store.ChangePerson(t.Context(), store.PersonChange{By: s.by["dana"], At: s.clock.Now(), Name: "board", Role: wire.RoleLimited, Access: []store.AccessKey{key}})
+	must(t, err)
+	s.by["board"] = machine.By{Person: "board"}
+	for user, want := range map[string]int{"mo": http.StatusOK, "board": http.StatusForbidden} {
+		b := s.browser()
+		b.signIn(user)
+		if got := b.do("GET", "/approve", nil).StatusCode; got != want {
+			t.Errorf("%s: got status %d, want %d", user, got, want)
+		}
+	}
+}
+
+func TestBrowserSessionIsNoLoginSession(t *testing.T) { // R8
+	s := newSite(t)
+	now, cookie := s.clock.Now(), secret.New("fw_").Digest()
+	_, err := s.store.SpendLink(t.Context(), s.link("dana").Digest(), cookie, now, now.Add(Life))
+	must(t, err)
+	for name, session := range map[string]secret.Digest{"login": s.by["dana"].Session, "browser": cookie, "link": s.link("dana").Digest()} {
+		if _, err := s.store.Principal(t.Context(), session, now); (err == nil) != (name == "login") {
+			t.Errorf("%s, API request: got %v", name, err)
+		}
+		invitation := store.Invitation{Session: session, Digest: secret.Digest{1}, Person: "zoe", Role: wire.RoleOwner, At: now, ExpiresAt: now.Add(Life)}
+		if err := s.store.Invite(t.Context(), invitation); (err == nil) != (name == "login") {
+			t.Errorf("%s, invitation: got %v", name, err)
+		}
+	}
+}
