@@ -369,7 +369,7 @@ func (a *API) reportOrder(c *call) error {
 }
 
 func (a *API) takeReport(c *call, r *wire.OrderReport) error {
-	if !a.Member.OthersHave(wire.FeatureProofs) { // see features
+	if r != nil && !a.Member.OthersHave(wire.FeatureProofs) { // see features
 		r.Proof = wire.ResultProof{}
 	}
 	id := c.r.PathValue("id")
