@@ -6,16 +6,17 @@ reports=/dev/shm/fleet-instrumented # instrument.Dir
 out=.cache/$1
 rm -rf "$out"
 mkdir -p "$out"
-mkdir -m 1777 $reports # fails while another run is using it
+# This fails while another run is using it. It has no sticky bit, because accounts replace each other's metadata files.
+mkdir -m 777 $reports
 trap 'rm -rf $reports' EXIT
 trap 'exit 130' INT TERM HUP
 status=0
-suites() { make --no-print-directory test-all RACE= TAGS=urfave_cli_no_docs,instrumented,netgo,osusergo TIMEOUT=4h "$@" || status=$?; }
+suites() { make --no-print-directory test-all RACE= TIMEOUT=4h "$@" || status=$?; }
 
 case $1 in
 race)
   export FLEET_INSTRUMENT=-race
-  suites
+  suites TAGS=urfave_cli_no_docs,instrumented,netgo,osusergo
   for report in "$reports"/race.*; do
     [ -s "$report" ] || continue
     cp "$report" "$out/"
@@ -26,7 +27,7 @@ race)
 cover)
   module=fleet.example/fleet
   export FLEET_INSTRUMENT="-covermode=atomic -coverpkg=$module/cmd/...,$module/core/...,$module/agentd/...,$module/planed/...,$module/plugins/...,$module/transports/..."
-  suites TESTFLAGS="${TESTFLAGS:-} $FLEET_INSTRUMENT -coverprofile=$out/tests.txt"
+  suites TAGS=urfave_cli_no_docs,instrumented TESTFLAGS="${TESTFLAGS:-} $FLEET_INSTRUMENT -coverprofile=$out/tests.txt"
   go tool covdata textfmt -i $reports -o "$out/programs.txt"
   awk 'NR == 1 { print } FNR > 1 { hits[$1 " " $2] += ($3 > 0) } END { for (block in hits) print block, hits[block] }' \
     "$out/tests.txt" "$out/programs.txt" >"$out/all.txt"

@@ -64,7 +64,7 @@ func isBuilt(key string) bool {
 // BuildUnshared is like Build, but builds in dir itself. It is for flags that differ in each run.
 func BuildUnshared(dir string, flags []string, names ...string) error {
 	args := append([]string{"build", "-o", dir + string(filepath.Separator)}, withEmptySystem(flags)...)
-	args = append(args, strings.Fields(os.Getenv(instrument.Variable))...)
+	args = instrumented(args, names)
 	cgo := "CGO_ENABLED=0"
 	if slices.Contains(args, "-race") {
 		cgo = "CGO_ENABLED=1"
@@ -75,6 +75,18 @@ func BuildUnshared(dir string, flags []string, names ...string) error {
 		return fmt.Errorf("cannot build %v: %w: %s", names, err, out)
 	}
 	return nil
+}
+
+// instrumented adds the flags of an instrumented run, if this is one. Only the programs in cmd/ have the necessary hooks.
+func instrumented(args, names []string) []string {
+	flags := strings.Fields(os.Getenv(instrument.Variable))
+	if len(flags) == 0 || strings.Contains(strings.Join(names, ""), "/") {
+		return args
+	}
+	if at := slices.Index(args, "-tags"); at >= 0 { // it overrides GOFLAGS
+		args[at+1] += ",instrumented,netgo,osusergo"
+	}
+	return append(args, flags...)
 }
 
 func importPaths(names []string) (paths []string) {
