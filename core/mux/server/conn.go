@@ -45,7 +45,7 @@ type sharedConn struct {
 	busy    int // the number of background tasks that use the connection
 	agents  map[agentKey]*agent
 
-	streams     []string  // the mux.Hello.Command of each open stream
+	sharing     sharing
 	abandonedAt time.Time // see wire.ConnState
 }
 

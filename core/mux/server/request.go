@@ -197,14 +197,18 @@ func (a *requester) reach(ctx context.Context) (far net.Conn, m *mux.Answer, lea
 	if err != nil {
 		return nil, nil, nil, err
 	}
-	leave = w.addStream(a.hello.Command)
+	count, remove := w.sharing.addStream(a.hello.Command)
+	leave = func() {
+		remove()
+		w.leave()
+	}
 	m = &mux.Answer{}
 	err = a.onAgent(ctx, w, func(g *agent) error {
 		tok, warning, err := g.tokenOf(ctx, a.hello.Renew)
 		m.Token, m.Warning = tok.Reveal(), warning
 		if err == nil && a.hello.Op == mux.OpStream {
 			if far, err = g.dial(ctx, a.hello.Fresh); err == nil {
-				far = &watchedStream{Conn: far, agent: g, client: a}
+				far = &watchedStream{Conn: far, agent: g, client: a, count: count}
 			}
 		}
 		return err

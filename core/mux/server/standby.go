@@ -83,6 +83,7 @@ type watchedStream struct {
 	net.Conn
 	agent  *agent
 	client *requester
+	count  func(bytes int) // see sharing.addStream
 
 	mu sync.Mutex
 	// used is set by the first write. That write needs no timer, because Server.up already watches for a reply.
@@ -90,7 +91,14 @@ type watchedStream struct {
 	arrival <-chan struct{} // closed when data arrives after the last write; nil if no check is due
 }
 
+func (s *watchedStream) Read(p []byte) (int, error) {
+	n, err := s.Conn.Read(p)
+	s.count(n)
+	return n, err
+}
+
 func (s *watchedStream) Write(p []byte) (int, error) {
+	s.count(len(p))
 	arrival := s.agent.conn.NextArrival()
 	n, err := s.Conn.Write(p)
 	s.mu.Lock()
@@ -124,7 +132,9 @@ func (s *watchedStream) check() {
 }
 
 // WriteTo lets io.Copy read directly from the stream.
-func (s *watchedStream) WriteTo(w io.Writer) (int64, error) { return socket.Copy(w, s.Conn) }
+func (s *watchedStream) WriteTo(w io.Writer) (int64, error) {
+	return socket.Copy(countedWriter{w, s.count}, s.Conn)
+}
 
 // CloseWrite shuts down the sending side of the stream.
 func (s *watchedStream) CloseWrite() error { return closeWrite(s.Conn) }

@@ -1,0 +1,101 @@
+package server
+
+import (
+	"io"
+	"sync"
+	"time"
+
+	"fleet.example/fleet/core/system/socket"
+)
+
+// A command that moves bulkBytes within bulkPeriod, as rsync does, counts as a bulk transfer for the next bulkPeriod.
+const (
+	bulkBytes  = 512 << 10
+	bulkPeriod = 10 * time.Second
+)
+
+// sharing tracks the commands that have streams on a connection. The zero value is ready, and is safe for concurrent use.
+type sharing struct {
+	mu       sync.Mutex
+	commands map[string]*traffic // by mux.Hello.Command
+}
+
+// traffic is one command's use of a connection.
+type traffic struct {
+	streams   int
+	paced     bool // the command asks whether to yield
+	since     time.Time
+	bytes     int // moved since then
+	bulkUntil time.Time
+}
+
+// addStream records a command's stream until remove() is called. The stream must pass the size of each read and write to count().
+func (s *sharing) addStream(command string) (count func(bytes int), remove func()) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.commands == nil {
+		s.commands = map[string]*traffic{}
+	}
+	t := s.commands[command]
+	if t == nil {
+		t = new(traffic)
+		s.commands[command] = t
+	}
+	t.streams++
+	count = func(bytes int) {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		t.add(bytes, time.Now())
+	}
+	return count, func() {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		if t.streams--; t.streams == 0 {
+			delete(s.commands, command)
+		}
+	}
+}
+
+func (t *traffic) add(bytes int, now time.Time) {
+	if now.Sub(t.since) > bulkPeriod {
+		t.since, t.bytes = now, 0
+	}
+	if t.bytes += bytes; t.bytes >= bulkBytes {
+		t.bulkUntil = now.Add(bulkPeriod)
+		t.since, t.bytes = now, 0
+	}
+}
+
+// shouldYield reports whether a copy helps another command by yielding. Beside an unpaced bulk transfer, keystrokes wait
+// anyway, and the copy would only starve.
+func (s *sharing) shouldYield(asker string) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	var hasOther, hasBulk bool
+	for command, t := range s.commands {
+		if command == asker {
+			t.paced = true
+			continue
+		}
+		hasOther = true
+		hasBulk = hasBulk || (!t.paced && time.Now().Before(t.bulkUntil))
+	}
+	return hasOther && !hasBulk
+}
+
+// countedWriter passes the size of each write to count().
+type countedWriter struct {
+	io.Writer
+	count func(bytes int)
+}
+
+func (w countedWriter) Write(p []byte) (int, error) {
+	w.count(len(p))
+	return w.Writer.Write(p)
+}
+
+// SetWriteBuffer lets socket.Copy widen the underlying socket's buffer.
+func (w countedWriter) SetWriteBuffer(int) error {
+	socket.WidenBuffer(w.Writer)
+	return nil
+}
