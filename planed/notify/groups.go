@@ -39,7 +39,13 @@ type cause struct {
 	detail string // the codes of the blockers, or the names of the failing checks
 }
 
-// group collects the waiting conditions with one cause.
+// groupKey keeps machines apart that must wait for different events, because a rejected one would hold back the whole group.
+type groupKey struct {
+	cause
+	behind int // see lastQueued
+}
+
+// group collects the waiting conditions with one groupKey.
 type group struct {
 	ripe   []condition
 	since  time.Time // when the first of them became ripe
@@ -53,8 +59,9 @@ type quiet struct {
 }
 
 // findGroups judges the waiting conditions that are due, and sorts them by cause.
-func (n *Notifier) findGroups(ctx context.Context, now time.Time) (map[cause]*group, error) {
-	groups := map[cause]*group{}
+func (n *Notifier) findGroups(ctx context.Context, now time.Time) (map[groupKey]*group, error) {
+	groups := map[groupKey]*group{}
+	lastQueued := n.lastQueued()
 	for c, s := range n.waiting {
 		unjudged := s.ripe.IsZero() && !now.Before(s.due)
 		if unjudged && ctx.Err() == nil && time.Since(now) <= roundLimit {
@@ -67,8 +74,9 @@ func (n *Notifier) findGroups(ctx context.Context, now time.Time) (map[cause]*gr
 			continue
 		}
 		why := cause{c.kind, n.begins(c), s.detail}
-		g := cmp.Or(groups[why], new(group))
-		groups[why] = g
+		key := groupKey{why, lastQueued[condition{c.machine, c.kind.topic()}]}
+		g := cmp.Or(groups[key], new(group))
+		groups[key] = g
 		switch {
 		case !s.ripe.IsZero():
 			g.ripe = append(g.ripe, c)
@@ -79,7 +87,7 @@ func (n *Notifier) findGroups(ctx context.Context, now time.Time) (map[cause]*gr
 			g.coming++
 		}
 	}
-	if absences := groups[cause{kind: absent, begins: true}]; absences != nil && len(absences.ripe) > 0 {
+	if absences := groups[groupKey{cause: cause{kind: absent, begins: true}}]; absences != nil && len(absences.ripe) > 0 {
 		late, err := n.countLate(ctx, now)
 		if err != nil {
 			return nil, err

@@ -117,22 +117,22 @@ func (n *Notifier) reportMachines(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	for why, g := range groups {
-		switch {
+	for key, g := range groups {
+		switch why := key.cause; {
 		case len(g.ripe) == 0, n.waits(why, g, now):
-			delete(groups, why)
+			delete(groups, key)
 		case n.isOneEvent(why, g):
 			if err := n.queueGroup(ctx, why, g, now); err != nil {
 				return err
 			}
-			delete(groups, why)
+			delete(groups, key)
 		}
 	}
 	var singles []message
-	for why, g := range groups {
+	for key, g := range groups {
 		for _, c := range g.ripe {
 			if s := n.waiting[c]; s != nil {
-				send := func() (bool, error) { return n.reportOne(ctx, c, why, now) }
+				send := func() (bool, error) { return n.reportOne(ctx, c, key.cause, now) }
 				singles = append(singles, message{scheduled: s, subjects: []string{c.machine}, topic: c.kind.topic(), send: send})
 			}
 		}

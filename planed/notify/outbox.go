@@ -86,17 +86,15 @@ func (n *Notifier) sendQueued(ctx context.Context, q *queued) (done bool) {
 	return true
 }
 
-// dropOvertaken drops the rejected events that a delivered message has passed and may contradict, so that none arrives last.
-func (n *Notifier) dropOvertaken(m message) {
-	for i := range n.state.Outbox {
-		q := &n.state.Outbox[i]
-		subjects, topic := q.concerns()
-		isShared := func(subject string) bool { return slices.Contains(subjects, subject) }
-		if n.retry.failedInThisRound(&q.delivery) && topic&m.topic != 0 && slices.ContainsFunc(m.subjects, isShared) {
-			n.Log.Error("dropping a rejected event that is outdated", "event", q.Event)
-			q.done = true
+// lastQueued maps each machine and topic to the position of the last unsent event about them, counting from 1.
+func (n *Notifier) lastQueued() map[condition]int {
+	last := map[condition]int{}
+	for i, q := range n.state.Outbox {
+		for _, id := range q.Machines {
+			last[condition{id, q.Topic}] = i + 1
 		}
 	}
+	return last
 }
 
 // reportExpiring queues one event when a certificate or token is about to expire, and one when a certificate has expired.

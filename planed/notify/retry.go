@@ -13,9 +13,10 @@ const (
 	longestPause = 10
 	// downAfter is how many new messages must fail in a row before the receiver counts as down.
 	downAfter = 2
-	// A message is dropped when it has failed for keepRounds (over eleven hours), and has been rejected maxRejections times.
-	keepRounds    = 4096
-	maxRejections = 300
+	// A message is dropped when it has failed for keepRounds (over eleven hours), and at least maxFailures times.
+	// While the receiver is down, messages take turns, so each lasts longer.
+	keepRounds  = 4096
+	maxFailures = 410
 )
 
 // delivery is the history of one message. It is not saved, so a restart treats every message as new.
@@ -23,24 +24,17 @@ type delivery struct {
 	firstFailure time.Time
 	lastFailure  int64 // the value of retryTimer.failures after it; 0 for a new message
 	failures     int
-	rejections   int // the failures since the receiver first accepted a message in place of this one
-}
-
-func (d *delivery) isOld(round time.Duration) bool {
-	return d.failures > 0 && time.Since(d.firstFailure) >= keepRounds*round
 }
 
 func (d *delivery) isDropped(round time.Duration) bool {
-	return d.isOld(round) && d.rejections >= maxRejections
+	return d.failures >= maxFailures && time.Since(d.firstFailure) >= keepRounds*round
 }
 
 // retryTimer decides which messages may be sent.
 type retryTimer struct {
 	pause       time.Duration
 	until       time.Time
-	lastSuccess time.Time
-	successes   int64
-	newFailures int  // of new messages, since lastSuccess
+	newFailures int  // of new messages, since the last success
 	probed      bool // a new message has failed in this pause
 
 	// Failures are numbered, and the following fields hold such numbers.
@@ -82,8 +76,6 @@ func (t *retryTimer) allows(d *delivery) bool {
 func (t *retryTimer) failedInThisRound(d *delivery) bool { return d.lastFailure > t.beforeRound }
 
 func (t *retryTimer) noteSuccess() {
-	t.lastSuccess = time.Now()
-	t.successes++
 	t.newFailures = 0
 	t.pause = 0
 }
@@ -102,8 +94,6 @@ func (t *retryTimer) noteFailure(d *delivery, round time.Duration) {
 		d.firstFailure = now
 		t.newFailures++
 		t.probed = true
-	} else if t.lastSuccess.After(d.firstFailure) {
-		d.rejections++
 	}
 	t.failures++
 	d.lastFailure = t.failures

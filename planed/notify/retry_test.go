@@ -15,7 +15,7 @@ func (p *plane) reject(events ...string) { p.locked(func() { p.rejects = events 
 const twoWarnings = "2 machines have the warning health_failing: k000, k001"
 
 func TestAlertsArriveSoonAfterReceiverReturns(t *testing.T) {
-	for _, outage := range []time.Duration{time.Minute, 12 * time.Minute, 13 * time.Hour} {
+	for _, outage := range []time.Duration{time.Minute, 12 * time.Minute, 11 * time.Hour} {
 		withPlane(t, func(p *plane) {
 			p.restartGrouped()
 			p.setOffline(true)
@@ -83,6 +83,34 @@ func TestTwoRejectedMessagesDoNotBlockGroup(t *testing.T) {
 		p.set("k000", blocked|unhealthy)
 		p.set("k001", cloned|unhealthy)
 		p.expect(5*time.Minute, twoWarnings)
+	})
+}
+
+func TestHeldMachineDoesNotHoldOthersWithSameCause(t *testing.T) {
+	withPlane(t, func(p *plane) {
+		p.restartGrouped()
+		p.reject(wire.NotifyManyRecovered)
+		kiosks := p.kiosks(4)
+		p.spread(unhealthy, 0, kiosks[:2])
+		p.expect(time.Minute, twoWarnings)
+		p.spread(0, 0, kiosks[:2])
+		p.expect(20 * time.Minute)
+		p.set("k000", unhealthy)
+		p.expect(time.Minute)
+		p.spread(unhealthy, 0, kiosks[2:])
+		p.expect(time.Minute, "2 machines have the warning health_failing: k002, k003")
+	})
+}
+
+// Such a notifier may have sent its mail before a later step failed.
+func TestNotifierThatAlwaysFailsIsNotRetriedForever(t *testing.T) {
+	withPlane(t, func(p *plane) {
+		p.restartGrouped()
+		p.setOffline(true)
+		p.spread(unhealthy, 0, p.kiosks(2))
+		p.expect(12 * time.Hour)
+		p.setOffline(false)
+		p.expect(10 * time.Minute)
 	})
 }
 

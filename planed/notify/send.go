@@ -43,13 +43,9 @@ func (n *Notifier) sendInOrder(ctx context.Context, messages []message) error {
 	for _, m := range messages {
 		hasTime := ctx.Err() == nil && time.Since(started) <= roundLimit
 		if !n.isHeld(m.subjects, m.topic) && n.retry.allows(&m.delivery) && hasTime {
-			before := n.retry.successes
 			done, err := m.send()
 			if err != nil {
 				return err
-			}
-			if n.retry.successes > before {
-				n.dropOvertaken(m)
 			}
 			if done {
 				continue
@@ -71,9 +67,6 @@ func (n *Notifier) isHeld(subjects []string, topic trouble) bool {
 func (n *Notifier) holdBehind(m message) {
 	// Any failure in this round counts, because a receiver that seems down gets only one retry per round.
 	keepsFailing := m.failures >= passAfter && n.retry.failures > n.retry.beforeRound
-	if keepsFailing && n.retry.failedInThisRound(&m.delivery) && m.isOld(n.Policy.MinGap()) {
-		return // it is kept only in case the receiver is down, which the next message shows
-	}
 	followsRejected := n.isHeld(m.subjects, anyTrouble) && !n.isHeld(m.subjects, 0)
 	isStuckToo := m.failures > 0 || n.isHeld(m.subjects, m.topic)
 	mayBePassed := keepsFailing || (followsRejected && isStuckToo)
