@@ -323,7 +323,7 @@ func (f *Facts) keptFromDepot(m subject) []remedy.Step {
 
 func (f *Facts) stuck(m subject) []remedy.Step {
 	steps := []remedy.Step{remedy.Look("", "order", "ls", "--machine", m.arg)}
-	var oldest *wire.OrderRecord
+	var oldest, missed *wire.OrderRecord
 	for _, o := range slices.Backward(f.OpenOrders[m.ID]) {
 		switch {
 		case o.Relay:
@@ -333,10 +333,13 @@ func (f *Facts) stuck(m subject) []remedy.Step {
 		case o.State != wire.OrderWaiting:
 			return append(steps, remedy.Fix("wait for "+o.ID+", which is still running"),
 				remedy.Remove("if it hangs", "order", "cancel", m.arg+"/"+word(o.ID), "--running").By(m.who).Destroying("that order's unfinished work"))
+		case slices.Contains(o.WaitsFor, wire.OrderWindowMissed):
+			missed = cmp.Or(missed, &o)
 		case oldest == nil && !slices.Contains(o.WaitsFor, wire.OrderNotBefore):
 			oldest = &o
 		}
 	}
+	oldest = cmp.Or(missed, oldest) // an older order may just be waiting for its own window
 	if oldest == nil {
 		return append(steps, remedy.Fix("cancel the order that is blocking the others").By(m.who))
 	}

@@ -31,3 +31,23 @@ func TestRevivedCredentialHasRemedyInEveryState(t *testing.T) { // R20
 		}
 	}
 }
+
+func TestStuckMachineNamesOrderThatMissedItsWindow(t *testing.T) {
+	waiting := func(id string, reasons ...string) wire.OrderRecord {
+		return wire.OrderRecord{ID: id, State: wire.OrderWaiting, WaitsFor: reasons}
+	}
+	patch := waiting("patch", wire.OrderOutsideWindow, wire.OrderWindowMissed)
+	backup := waiting("backup", wire.OrderOutsideWindow)
+	for name, latestFirst := range map[string][]wire.OrderRecord{
+		"alone":        {patch},
+		"older backup": {patch, backup},
+		"newer backup": {backup, patch},
+		"none missed":  {backup, waiting("patch", wire.OrderOutsideWindow)},
+	} {
+		f := Facts{OpenOrders: map[string][]wire.OrderRecord{"": latestFirst}}
+		steps := f.stuck(subject{arg: "web"})
+		if got := steps[len(steps)-1].Command; got != "fleet order cancel web/patch" {
+			t.Errorf("%s: got %q", name, got)
+		}
+	}
+}
