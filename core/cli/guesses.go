@@ -32,8 +32,8 @@ var guesses = map[string]remedy.Step{
 	"inventory":        remedy.Look("to print an inventory for Ansible", "ls", "-o", "ansible"),
 	"rm":               remedy.Look("fleet uninstall removes a machine's agent, and fleet delete only revokes the machine; see", "help", "uninstall"),
 	"backup":           remedy.Look("to back up the server, run sudo planed backup --server there; for the team's key, see", "help", "team", "backup"),
-	"exec --sudo":      remedy.Fix("to run a command as root", "exec", "MACHINE", "--", "sudo", "CMD").WithPlaceholder(),
-	"run --sudo":       remedy.Fix("to run a command as root", "run", "MACHINE", "--", "sudo", "CMD").WithPlaceholder(),
+	"exec --sudo":      remedy.Fix("to run a command as root", "exec", "-t", "MACHINE", "--", "sudo", "CMD").WithPlaceholder(),
+	"run --sudo":       remedy.Fix("if sudo needs no password there", "run", "MACHINE", "--", "sudo", "CMD").WithPlaceholder(),
 	"release rollback": remedy.Look("to roll a release back, see", "help", "release", "back"),
 	"team ls":          remedy.Look("to list the members", "team", "status"),
 }
