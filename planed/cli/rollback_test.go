@@ -161,6 +161,18 @@ func TestRollbackIsNoticedAndReplayed(t *testing.T) {
 	if session = p.session(t, key); isReported() {
 		t.Error("a finished restore counts as a rollback")
 	}
+	wantVoided("mistake:1", "second-mistake:1", "wanted:1")
+
+	p.term()
+	if err := os.Remove(storeFile + ".before-restore"); err != nil {
+		t.Fatal(err)
+	}
+	if _, errOut, exit := planed(t, "restore", "--data", p.dir, backup, "--replay-audit", complete); exit != 0 {
+		t.Fatal(errOut)
+	}
+	p.start()
+	session = p.session(t, key)
+	wantVoided("wanted:1")
 }
 
 func TestMachineWitnessesRollback(t *testing.T) {

@@ -208,7 +208,7 @@ func replayInPlace(ctx context.Context, st store.Store, lost []wire.AuditEntry, 
 }
 
 // repeatCancellation cancels an order if the entry says that a user had done so. Otherwise fleet would offer to retry it.
-func repeatCancellation(ctx context.Context, st store.Store, e wire.AuditEntry) error {
+func repeatCancellation(ctx context.Context, st store.Orders, e wire.AuditEntry) error {
 	if e.Action != "order.end" || e.Detail["state"] != wire.OrderCancelled || e.Detail["code"] != "" {
 		return nil
 	}
@@ -217,7 +217,7 @@ func repeatCancellation(ctx context.Context, st store.Store, e wire.AuditEntry) 
 	if errors.Is(err, store.ErrNotFound) || errors.Is(err, order.ErrStarted) || errors.Is(err, order.ErrEnded) {
 		return nil
 	}
-	if err == nil && o.Voided() { // by a recovery from a shorter log
+	if err == nil && o.Voided() { // by a restore, or by a recovery from a shorter log
 		_, err = st.DismissOrders(ctx, wire.Dismissal{Submitter: o.Submitter, Batch: o.BatchOrID(), Machine: o.Machine}, by, e.At.Time)
 	}
 	return err

@@ -52,6 +52,7 @@ type target interface {
 	store.Principals
 	store.Persons
 	store.JoinTokens
+	store.Orders
 	rotation.Store
 }
 

@@ -274,7 +274,7 @@ func (o Options) replay(ctx context.Context, st target, r *Report) error {
 		}
 		r.Replayed.Entries++
 		if failed = ctx.Err(); failed == nil {
-			failed = p.apply(ctx, e)
+			failed = errors.Join(repeatCancellation(ctx, st, e), p.apply(ctx, e))
 		}
 		return failed
 	}}
