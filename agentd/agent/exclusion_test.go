@@ -7,6 +7,9 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
+	"fleet.example/fleet/agentd/certificate"
+	"fleet.example/fleet/agentd/credential"
+	"fleet.example/fleet/agentd/readiness"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/system/agentpath"
 )
@@ -32,6 +35,20 @@ func TestDrainAndUnknownPlaneTimeHoldOrders(t *testing.T) { // R37, R43
 		a.draining.Store(draining)
 		if got := a.holdsOrders(); got != want {
 			t.Errorf("got %q, want %q", got, want)
+		}
+	}
+}
+
+func TestStoppedAgentDoesNotCheckIn(t *testing.T) { // R29
+	a := &Agent{Dirs: agentpath.Dirs{Data: t.TempDir()}, Log: hclog.NewNullLogger(), probes: new(readiness.Keeper)}
+	a.store = credential.Open(credential.Dir(a.Dirs.Data))
+	a.certs = certificate.Open(credential.Dir(a.Dirs.Data), a.store.Machine)
+	for _, latched := range []bool{false, true} {
+		a.latched.Store(latched)
+		c := a.startChecks()
+		c.end()
+		if (c == nil) != latched {
+			t.Errorf("latched %t: got a loop %t", latched, c != nil)
 		}
 	}
 }

@@ -12,6 +12,9 @@ import (
 	"github.com/hashicorp/go-hclog"
 	"golang.org/x/crypto/ssh"
 
+	"fleet.example/fleet/agentd/credential"
+	"fleet.example/fleet/agentd/health"
+	"fleet.example/fleet/agentd/outputupload"
 	"fleet.example/fleet/agentd/session"
 	"fleet.example/fleet/agentd/shim"
 	"fleet.example/fleet/agentd/signers"
@@ -20,6 +23,11 @@ import (
 )
 
 func TestRelayedSessionEndsWithItsSigner(t *testing.T) { // R50
+	t.Run("order ended", func(t *testing.T) { testRelayedSessionEnds(t, (*Agent).orderEnded) })
+	t.Run("signers changed", func(t *testing.T) { testRelayedSessionEnds(t, func(a *Agent) { a.readSigners() }) })
+}
+
+func testRelayedSessionEnds(t *testing.T, event func(*Agent)) {
 	for _, state := range []string{"trusted", "removed", "restricted", "cancelled"} {
 		a, key := agentWithSigner(t)
 		other, _ := ssh.NewPublicKey(make(ed25519.PublicKey, ed25519.PublicKeySize))
@@ -46,7 +54,11 @@ func TestRelayedSessionEndsWithItsSigner(t *testing.T) { // R50
 		if err != nil {
 			t.Fatal(err)
 		}
-		a.endUntrustedSessions()
+		a.store = credential.Open(credential.Dir(a.Dirs.Data))
+		a.health = new(health.Keeper)
+		a.uploads = new(outputupload.Uploader)
+		a.signers.Store(new(signerReport))
+		event(a)
 		a.sessions.Close()
 		if ended := shim.Marked(dir, shim.StopFile); ended == (state == "trusted") {
 			t.Errorf("%s: got ended %t", state, ended)

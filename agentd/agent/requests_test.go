@@ -1,10 +1,23 @@
 package agent
 
 import (
+	"encoding/json"
+	"io"
+	"net/http"
+	"net/http/httptest"
 	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/hashicorp/go-hclog"
+
+	"fleet.example/fleet/agentd/check"
+	"fleet.example/fleet/agentd/credential"
+	"fleet.example/fleet/agentd/plane"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/protocol/wire/logtext"
+	"fleet.example/fleet/core/secret"
 )
 
 func TestRequestIsAnsweredOnce(t *testing.T) { // R16
@@ -20,6 +33,48 @@ func TestRequestIsAnsweredOnce(t *testing.T) { // R16
 		}
 		if !slices.Equal(answered, []int64{1, 2}) {
 			t.Errorf("answered %v", answered)
+		}
+	})
+}
+
+// logPlane accepts every request from its machine, and records the uploaded log.
+type logPlane struct {
+	machine string
+	packed  []byte
+}
+
+func (p *logPlane) RoundTrip(r *http.Request) (_ *http.Response, err error) {
+	if r.URL.Path == wire.PathLogUpload {
+		p.packed, err = io.ReadAll(r.Body)
+	}
+	w := httptest.NewRecorder()
+	json.NewEncoder(w).Encode(wire.CheckAnswer{Machine: p.machine, Generation: 7, PlaneTime: time.Now()})
+	return w.Result(), err
+}
+
+func TestUploadedLogHasNoPaths(t *testing.T) { // R39
+	synctest.Test(t, func(t *testing.T) {
+		p := &logPlane{machine: wire.NewMachineID()}
+		l := &check.Loop{Store: credential.Open(credential.Dir(t.TempDir())), Log: hclog.NewNullLogger()}
+		doc := &wire.Credential{Schema: wire.SchemaCredential, Machine: p.machine, Generation: 7,
+			Secret: secret.New("fm_").Reveal(), Plane: wire.CredentialPlane{URL: "https://p.example", RootsPEM: "system"}}
+		if _, err := l.Store.Install(doc, false); err != nil {
+			t.Fatal(err)
+		}
+		l.Body = func() wire.CheckBody { return wire.CheckBody{} }
+		l.Dial = func(at credential.Plane, _ *wire.CredentialGate) (check.Plane, error) {
+			return plane.Over(p, at, nil), nil
+		}
+		l.Init()
+		go l.Run(t.Context())
+		synctest.Wait()
+		a := new(Agent)
+		a.loop.Store(l)
+		if err := a.uploadLog(t.Context(), time.Now(), []byte("open /home/dana: denied\n")); err != nil {
+			t.Fatal(err)
+		}
+		if got, err := logtext.Unpack(p.packed); string(got) != "open [path]: denied\n" {
+			t.Errorf("got %q, error %v", got, err)
 		}
 	})
 }

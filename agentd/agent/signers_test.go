@@ -17,9 +17,11 @@ import (
 	"fleet.example/fleet/agentd/signers"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/install/artifact"
+	"fleet.example/fleet/core/protocol/machinekey"
 	"fleet.example/fleet/core/protocol/signerfile"
 	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/core/system/agentpath"
 )
 
@@ -70,7 +72,8 @@ func TestHealthCheckRequiresTrustedAuthor(t *testing.T) { // R51
 	}
 }
 
-func TestOrderIsRejectedIfItsMemberListIsMissing(t *testing.T) { // R49
+// agentInTeam returns an agent and its member list.
+func agentInTeam(t *testing.T) (*Agent, *teamlist.Signed) {
 	a, key := agentWithSigner(t)
 	//lint:ignore SA1019 released programs accept only X25519 keys
 	teamKey, err := age.GenerateX25519Identity()
@@ -87,6 +90,11 @@ func TestOrderIsRejectedIfItsMemberListIsMissing(t *testing.T) { // R49
 	if err := os.WriteFile(filepath.Join(a.Dirs.Data, agentpath.TeamChainFile), stored.Format(), 0o600); err != nil {
 		t.Fatal(err)
 	}
+	return a, first
+}
+
+func TestOrderIsRejectedIfItsMemberListIsMissing(t *testing.T) { // R49
+	a, first := agentInTeam(t)
 	for head, want := range map[teamlist.Digest]string{
 		first.Digest:                    "",
 		teamlist.File("later").Digest(): wire.OrderListsMissing,
@@ -95,6 +103,27 @@ func TestOrderIsRejectedIfItsMemberListIsMissing(t *testing.T) { // R49
 		sent := teamlist.Update{First: first.Digest, Head: head}
 		if err := a.teamLists(t.Context())(sent.Format(), func() bool { return true }); refusalCode(err) != want {
 			t.Errorf("list %s: got %v, want code %q", head, err, want)
+		}
+	}
+}
+
+func TestMachineSignsItsListTogetherWithItsSigners(t *testing.T) { // R49
+	a, first := agentInTeam(t)
+	key, _ := machinekey.Derive(secret.Of("seed"), "one")
+	id := wire.NewMachineID()
+	fingerprints, kinds, err := ReportSigners(a.Dirs.Data, t.TempDir(), id, func() *machinekey.Key { return key })
+	if err != nil || len(fingerprints) != 1 || kinds.Team.List != string(first.Digest) {
+		t.Fatalf("got %v, %+v, error %v", fingerprints, kinds, err)
+	}
+	for name, reported := range map[string][]wire.ReportedSigner{
+		"unchanged":  {{Fingerprint: fingerprints[0], Kind: wire.SignerFull}},
+		"restricted": {{Fingerprint: fingerprints[0], Kind: wire.SignerLimited}},
+		"hidden":     nil,
+	} {
+		report := wire.MachineSigners{Team: kinds.Team, Signers: reported}
+		err := key.Public().Verify(machinekey.Signers, id, report.Statement(), kinds.Team.Signature)
+		if (err == nil) != (name == "unchanged") {
+			t.Errorf("%s: got %v", name, err)
 		}
 	}
 }

@@ -1,0 +1,147 @@
+package agent
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/hashicorp/go-hclog"
+
+	"fleet.example/fleet/agentd/order"
+	"fleet.example/fleet/agentd/orderrun"
+	"fleet.example/fleet/agentd/outputupload"
+	"fleet.example/fleet/agentd/session"
+	"fleet.example/fleet/agentd/shim"
+	"fleet.example/fleet/core/depot"
+	orderformat "fleet.example/fleet/core/protocol/order"
+	"fleet.example/fleet/core/protocol/wire"
+)
+
+// sessionsWithoutHost returns sessions that are prepared in full, but fail to start.
+func sessionsWithoutHost(t *testing.T) *orderSessions {
+	data, run := t.TempDir(), t.TempDir()
+	m := &session.Manager{Dir: filepath.Join(data, "sessions"), Run: run, Log: hclog.NewNullLogger(), Getenv: func(string) string { return "" }}
+	t.Cleanup(func() { m.Close() })
+	return &orderSessions{sessions: m, data: data, runtime: run, uploads: new(outputupload.Uploader),
+		route: func() depot.Route { return depot.Route{} }, planeNow: func() time.Time { return time.Unix(1e9, 0) }}
+}
+
+func readJSON[T shim.Config | carriedFetch](t *testing.T, file string) (value T) {
+	t.Helper()
+	text, err := os.ReadFile(file)
+	if err := errors.Join(err, json.Unmarshal(text, &value)); err != nil {
+		t.Fatal(err)
+	}
+	return value
+}
+
+func TestRelayLastsAtMostEightHours(t *testing.T) { // R50
+	for asked, want := range map[time.Duration]time.Duration{7 * time.Hour: 7 * time.Hour, 9 * time.Hour: 8 * time.Hour} {
+		s := sessionsWithoutHost(t)
+		s.sessions.Shim = filepath.Join(s.data, "host")
+		const saveConfig = "#!/bin/sh\nread -r line; printf %s \"$line\" >\"$0.json\"\n"
+		if err := errors.Join(createSigningKey(s.data), os.WriteFile(s.sessions.Shim, []byte(saveConfig), 0o700)); err != nil {
+			t.Fatal(err)
+		}
+		o := &wire.Order{Relay: &wire.OrderRelay{Until: wire.HashedTime{Time: s.planeNow().Add(asked)}}}
+		t.Log(s.start(t.Context(), o, wire.NewSessionID(), nil))
+		config := readJSON[shim.Config](t, s.sessions.Shim+".json")
+		var plan wire.RelayPlan
+		if err := json.Unmarshal(config.Input, &plan); err != nil || plan.Life != want || config.TimeoutS != want.Seconds()+60 {
+			t.Errorf("asked for %v: got %v, a timeout of %v s, error %v", asked, plan.Life, config.TimeoutS, err)
+		}
+	}
+}
+
+// oneOrder offers an unencrypted order to a runner, and records the context in which it starts.
+type oneOrder struct {
+	order.Plane
+	order.Sessions
+	order.Opener
+	offer   wire.OrderOffer
+	started chan context.Context
+}
+
+func (*oneOrder) Idle() bool                                { return true }
+func (*oneOrder) Open(sealed []byte) (_, _ []byte, _ error) { return sealed, nil, nil }
+
+func (o *oneOrder) ClaimOrder(context.Context, wire.OrderClaim) (*wire.OrderOffer, error) {
+	return &o.offer, nil
+}
+
+func (o *oneOrder) Start(ctx context.Context, _ *wire.Order, _ string, _ func() error) error {
+	o.started <- ctx
+	<-ctx.Done()
+	return ctx.Err()
+}
+
+// contextSignedBy returns the context that a runner provides for an order from this signer.
+func contextSignedBy(t *testing.T, by wire.Signer) (ctx context.Context) {
+	synctest.Test(t, func(t *testing.T) {
+		j, _, err := order.Open(order.Disk(filepath.Join(t.TempDir(), "orders")))
+		if err != nil {
+			t.Fatal(err)
+		}
+		o := &wire.Order{Schema: wire.SchemaOrderText, ID: "one", Machine: wire.NewMachineID(), Audience: strings.Repeat("a", 64),
+			Recipient: j.Recipient(), Argv: []wire.Exact{"job"}, Script: []byte("true")}
+		o.SignedAt.Time = time.Now()
+		o.ExpiresAt.Time = time.Now().Add(time.Hour)
+		text, err := o.Text()
+		if err != nil {
+			t.Fatal(err)
+		}
+		one := &oneOrder{offer: wire.OrderOffer{ID: o.ID, Sealed: text}, started: make(chan context.Context, 1)}
+		r := &order.Runner{Journal: j, Sessions: one, Now: time.Now, Log: hclog.NewNullLogger()}
+		r.Dial = func() (order.Plane, error) { return one, nil }
+		r.Holds = func() string { return "" }
+		r.Gate = &order.Gate{Key: one, Own: orderformat.AudienceKey{Audience: o.Audience, EncryptionKey: o.Recipient}}
+		r.Gate.Machine = func() string { return o.Machine }
+		r.Gate.Signature = func(string, []byte, []byte) (wire.Signer, error) { return by, nil }
+		r.Checked(true)
+		go r.Run(t.Context())
+		ctx = context.WithoutCancel(<-one.started)
+		synctest.Wait()
+	})
+	return ctx
+}
+
+// carriedFetch is the part of the carrier's plan that says what to fetch.
+type carriedFetch struct {
+	Fetch []string
+	Fence orderrun.Fence `json:"fenced_fetch"`
+}
+
+func TestFetchOfLimitedKeyStartsInsideFence(t *testing.T) { // R37
+	limited := &wire.SignerLimits{Fetch: []string{"/var/log"}, Scripts: []wire.AllowedScript{{Name: "job", SHA256: wire.ScriptDigest([]byte("true"))}}}
+	for _, limits := range []*wire.SignerLimits{nil, limited} {
+		s, id := sessionsWithoutHost(t), wire.NewSessionID()
+		// As a repair, it does not wait for a shutdown that is scheduled on this computer.
+		o := &wire.Order{Argv: []wire.Exact{"true"}, Repair: true, Depot: &wire.OrderDepot{Fetch: []wire.Exact{"/var/log/app"}}}
+		var got carriedFetch
+		err := s.start(contextSignedBy(t, wire.Signer{Limits: limits}), o, id, func() error {
+			got = readJSON[carriedFetch](t, filepath.Join(s.sessions.Dir, id, shim.CarryFile))
+			return errors.ErrUnsupported
+		})
+		want := carriedFetch{Fetch: []string{"/var/log/app"}}
+		if limits != nil {
+			want = carriedFetch{Fence: orderrun.Fence{Below: limits.Fetch, Except: []string{s.data, s.runtime}}}
+		}
+		if fmt.Sprint(got) != fmt.Sprint(want) {
+			t.Errorf("got %v, error %v; want %v", got, err, want)
+		}
+	}
+}
+
+func TestRefusedOrderKeepsOnlyTheCode(t *testing.T) { // R39
+	err := notStarted(wire.Refuse(wire.CodeWorkspaceFailed, "script output"))
+	if refusalCode(err) != wire.CodeWorkspaceFailed || strings.Contains(err.Error(), "script output") {
+		t.Errorf("got %v", err)
+	}
+}

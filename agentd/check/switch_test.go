@@ -1,0 +1,50 @@
+package check
+
+import (
+	"context"
+	"crypto/ecdsa"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"fleet.example/fleet/agentd/credential"
+	"fleet.example/fleet/core/protocol/wire"
+)
+
+// switchingSide is a main port that puts a request for a bearer token into each renewal.
+type switchingSide struct {
+	side
+	got *wire.BearerSwitch
+}
+
+func (s *switchingSide) Certify(ctx context.Context, c credential.Credential, req wire.CertificateRequest) (*wire.CertificateAnswer, error) {
+	answer, err := s.side.Certify(ctx, c, req)
+	if err == nil {
+		answer.SwitchRequestedAt = time.Unix(1, 0)
+	}
+	s.got = req.Switch
+	return answer, err
+}
+
+func TestSwitchInRenewalIsSignedWithCertificateKey(t *testing.T) { // R27
+	for _, unreachable := range []bool{true, false} {
+		withMTLS(t, func(r *row, l *Loop, _ func() *Loop) {
+			r.ask(wire.KindMTLS)
+			time.Sleep(2 * time.Minute)
+			r.look(func() { r.down = unreachable })
+			time.Sleep(5 * time.Minute)
+			synctest.Wait()
+			via, key := &switchingSide{side: side{row: r}}, l.MutualTLS.Certs.Present()
+			if err := l.certify(t.Context(), via, key); err != nil {
+				r.t.Fatal(err)
+			}
+			moved, err := l.switchByRenewal(t.Context(), via)
+			if err != nil || moved != unreachable {
+				r.t.Errorf("unreachable %t: got moved %t, error %v", unreachable, moved, err)
+			}
+			if moved && !ecdsa.VerifyASN1(key.TLS.Leaf.PublicKey.(*ecdsa.PublicKey), via.got.Sum(key.Machine), via.got.Signature) {
+				r.t.Error("the signature is invalid")
+			}
+		})
+	}
+}

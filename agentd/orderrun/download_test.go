@@ -1,0 +1,117 @@
+package orderrun
+
+import (
+	"archive/tar"
+	"bytes"
+	"crypto/ed25519"
+	"crypto/sha256"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"golang.org/x/crypto/ssh"
+
+	"fleet.example/fleet/agentd/shim"
+	"fleet.example/fleet/agentd/signers"
+	"fleet.example/fleet/core/protocol/signerfile"
+	"fleet.example/fleet/core/protocol/wire"
+)
+
+// archiveOf returns an archive of empty files, directories ("NAME/") and symlinks ("NAME>TARGET").
+func archiveOf(t *testing.T, entries string) []byte {
+	var archive bytes.Buffer
+	w := tar.NewWriter(&archive)
+	for word := range strings.FieldsSeq(entries) {
+		name, target, isLink := strings.Cut(word, ">")
+		header := &tar.Header{Name: name, Linkname: target, Mode: 0o700}
+		if isLink {
+			header.Typeflag = tar.TypeSymlink
+		}
+		if err := w.WriteHeader(header); err != nil {
+			t.Fatal(err)
+		}
+	}
+	w.Close()
+	return archive.Bytes()
+}
+
+// bringEntry delivers a per-machine file, which is named after the first of the archive's entries.
+func bringEntry(t *testing.T, entries string, guarded bool) error {
+	h := new(host)
+	h.Dir = t.TempDir()
+	name := strings.FieldsFunc(entries, func(r rune) bool { return strings.ContainsRune("/> ", r) })[0]
+	o := &wire.Order{GuardFiles: guarded, Phases: new(wire.OrderPhases), Each: &wire.OrderEach{Name: wire.Exact(name)}}
+	text := PlanFor(o, Setting{Each: archiveOf(t, entries)})
+	if err := errors.Join(json.Unmarshal(text, &h.plan), os.MkdirAll(filepath.Join(h.Dir, shim.PhasesDir), 0o700)); err != nil {
+		t.Fatal(err)
+	}
+	return h.bring(t.Context())
+}
+
+func TestFilesOfLimitedKeyCannotChangeItsScript(t *testing.T) { // R37, R52
+	for entries, allowed := range map[string]bool{
+		"site.txt":                   true,
+		"site.py":                    false,
+		".profile":                   false,
+		"node_modules/":              false,
+		"app/ app/site.py":           true,
+		"app/ app/__init__.py":       false,
+		"app/ app/link>new":          true,
+		"app/ app/link>../..":        false,
+		"app/ app/link>new/../../..": false,
+	} {
+		if err := bringEntry(t, entries, false); err != nil {
+			t.Errorf("%s, full key: got %v", entries, err)
+		}
+		if err := bringEntry(t, entries, true); (err == nil) != allowed {
+			t.Errorf("%s, limited key: got %v", entries, err)
+		}
+	}
+}
+
+func TestGuardRemovesWorkingDirectoryFromSearchPaths(t *testing.T) { // R37
+	for _, name := range searchPaths {
+		t.Setenv(name, ".:/lib::lib")
+	}
+	dropRelativePaths()
+	for _, name := range []string{"PATH", "LD_LIBRARY_PATH", "PYTHONPATH"} {
+		if got := os.Getenv(name); got != "/lib" {
+			t.Errorf("%s is %q", name, got)
+		}
+	}
+}
+
+func TestArchiveMustMatchHashInOrder(t *testing.T) { // R39, R53
+	signed := archiveOf(t, "signed")
+	files := &wire.OrderFiles{SizeBytes: int64(len(signed)), SHA256: fmt.Sprintf("%x", sha256.Sum256(signed))}
+	s := &archiveSource{files: files, objects: t.TempDir(), release: "till"}
+	for entries, want := range map[string]bool{"signed": true, "other": false} {
+		archive := archiveOf(t, entries)
+		if err := s.unpackChecked(bytes.NewReader(archive), t.TempDir()); (err == nil) != want {
+			t.Errorf("%s, downloaded: got %v", entries, err)
+		}
+		patched := s.newCopy()
+		patched.Write(archive)
+		if err := patched.finish(); (err == nil) != want {
+			t.Errorf("%s, patched: got %v", entries, err)
+		}
+	}
+}
+
+func TestKeysAreCheckedAgainAfterDownload(t *testing.T) { // R51
+	public, _ := ssh.NewPublicKey(make(ed25519.PublicKey, ed25519.PublicKeySize))
+	key, data := signerfile.Of(public), t.TempDir()
+	if _, err := signers.Set(data, []wire.Signer{key}, signers.Now); err != nil {
+		t.Fatal(err)
+	}
+	for author, want := range map[string]bool{key.Fingerprint: false, "SHA256:removed": true} {
+		h := &host{plan: plan{Keys: &Keys{Data: wire.Exact(data), Fingerprints: []string{key.Fingerprint, author}}}}
+		if got := h.keyEnded(t.Context()); got != want {
+			t.Errorf("author %s: got %t", author, got)
+		}
+	}
+}
