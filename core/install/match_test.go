@@ -39,6 +39,10 @@ func (p planeOfOne) Machine(_ context.Context, id string) (wire.Machine, error) 
 	return p.row, nil
 }
 
+func (p planeOfOne) Admit(context.Context, wire.AdmitRequest) (wire.AdmitAnswer, error) {
+	return wire.AdmitAnswer{Machine: p.row.ID, Status: wire.AdmitLiving}, nil
+}
+
 // countedLinks counts what a workstation would store.
 type countedLinks struct {
 	LinkStore
@@ -127,9 +131,10 @@ func TestOnlyMatchingAgentThatFailedIsRepaired(t *testing.T) { // R4, R5, R29
 
 func TestInstallRefusesSuspectedClone(t *testing.T) { // R28
 	for suspected, want := range map[bool]string{false: "", true: "clone_suspected"} {
-		op := installerOf(t, toAgent{})
+		op := installerOf(t, toShell{})
 		op.env.Plane = planeOfOne{row: wire.Machine{ID: "m_1", CloneSuspected: suspected}}
-		if err := op.refuseClone(t.Context()); fault.CodeOf(err) != want {
+		op.inst.Found.Credential = true
+		if _, _, err := op.admit(t.Context()); fault.CodeOf(err) != want {
 			t.Errorf("got %v, want code %q", err, want)
 		}
 	}

@@ -94,7 +94,9 @@ func TestOnlyProbesRunBeforeConfirmation(t *testing.T) { // R2
 	_, err2 := c.Upload(t.Context(), target, strings.NewReader("x"), 1, nil)
 	_, err3 := c.DialUnix(t.Context(), "/nonexistent")
 	_, err4 := c.Stream(t.Context(), hostshell.Script{Body: "cat"})
-	for i, err := range []error{err1, err2, err3, err4} {
+	_, err5 := c.ReadOnly(t.Context(), hostshell.Script{Body: "cat", Input: []byte("x")})
+	_, err6 := c.ReadOnly(t.Context(), hostshell.Script{Body: "cat", Stdin: strings.NewReader("x")})
+	for i, err := range []error{err1, err2, err3, err4, err5, err6} {
 		if f := fault.Of(err); f == nil || f.Exit != fault.HostKey || !strings.Contains(f.Hint, "SHA256:") {
 			t.Errorf("%d: err = %v", i+1, err)
 		}

@@ -1,11 +1,15 @@
 package machine
 
 import (
+	"context"
+	"io"
 	"strings"
 	"testing"
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/naming"
+	"fleet.example/fleet/core/workstation/localstate/statetest"
 )
 
 func TestMachineCannotTakeTheNameOfAGroup(t *testing.T) {
@@ -40,5 +44,32 @@ func TestGroupOfInventoryKeepsItsName(t *testing.T) {
 	want := machines[1].ID + " ansible_host=" + machines[1].ID + "\n\n[group_db_no]\na\n\n[group_web_eu_yes]\na\n\n[web-eu]\na\n"
 	if !strings.HasSuffix(out.String(), want) {
 		t.Errorf("got\n%s", &out)
+	}
+}
+
+// onlyMachine is a plane's list with one machine.
+type onlyMachine struct {
+	machineSource
+	machine wire.Machine
+}
+
+func (s onlyMachine) all(context.Context) (wire.Machines, error) {
+	return wire.Machines{Machines: []wire.Machine{s.machine}}, nil
+}
+
+func TestInventoryUsesSignedNamesAndLabels(t *testing.T) { // R48
+	id, stable := wire.NewMachineID(), map[string]string{"ring": "stable"}
+	atPlane := onlyMachine{machine: wire.Machine{ID: id, Name: "db", Labels: map[string]string{"ring": "beta"}}}
+	for want, signed := range map[string]wire.Machine{
+		"[ring_beta]\ndb":    {ID: id, Name: "db"},
+		"[ring_stable]\ndb":  {ID: id, Name: "db", Labels: stable},
+		"[ring_beta]\nweb":   {ID: id, Name: "web"},
+		"[ring_beta]\n" + id: {ID: id, Name: "db", Labels: map[string]string{naming.UnconfirmedLabel: naming.OwnName}},
+	} {
+		var out strings.Builder
+		c := &command.Call{Stdout: command.NewText(&out), Stderr: command.NewText(io.Discard)}
+		if err := printInventory(t.Context(), c, statetest.InTeam(t, signed), atPlane); err != nil || !strings.Contains(out.String(), want) {
+			t.Errorf("got %q, error %v; want %q", &out, err, want)
+		}
 	}
 }

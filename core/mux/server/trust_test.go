@@ -63,3 +63,25 @@ func TestPinRemovedDuringLoginRefusesConnection(t *testing.T) { // R2, R32
 		t.Errorf(`ReadMessage: got %+v, error %v; want Error set, Error.Code = "host_key_changed" and no error`, a, err)
 	}
 }
+
+func TestChangedPinOrLogoutClosesConnection(t *testing.T) { // R32
+	for name, c := range map[string]struct {
+		pinned bool
+		logout string
+	}{
+		"unaffected":  {true, "other"},
+		"changed pin": {false, "other"},
+		"logout":      {true, "own"},
+	} {
+		g := agentAt(t, "m_1")
+		s := New(Config{Trusted: func(*ssh.Conn, *sshconfig.Chain, string) (string, bool) { return "", c.pinned }})
+		w := &sharedConn{server: s, route: new(sshconfig.Chain), conn: g.conn, agents: map[agentKey]*agent{{plane: "own"}: g}}
+		s.conns["box"] = w
+		s.checkConn(w, false)
+		s.forget(c.logout)
+		s.wg.Wait()
+		if kept := name == "unaffected"; (w.live() != nil) != kept || (len(w.agents) > 0) != kept {
+			t.Errorf("%s: got open %t, with %d tokens", name, w.live() != nil, len(w.agents))
+		}
+	}
+}

@@ -1,13 +1,20 @@
 package batch
 
 import (
+	"crypto/ed25519"
 	"testing"
 	"time"
 
+	"golang.org/x/crypto/ssh"
+
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/signerfile"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/batch/orderspec"
+	"fleet.example/fleet/core/workstation/localstate"
+	"fleet.example/fleet/core/workstation/localstate/statetest"
 	"fleet.example/fleet/core/workstation/lookup"
+	"fleet.example/fleet/core/workstation/teamdir"
 )
 
 var noon = time.Date(2027, 1, 31, 12, 0, 0, 0, time.UTC)
@@ -77,6 +84,34 @@ func TestRetryExpiresWhileDepotHasFiles(t *testing.T) {
 		f := fault.Of(job.useSharedFiles(&teamRecord{Upload: c.upload}, c.builtIn, noon))
 		if f == nil && job.Work.Life != c.life || f != nil && f.Exit != c.exit {
 			t.Errorf("%s: the order lasts %v: %v", name, job.Work.Life, f)
+		}
+	}
+}
+
+type discardedNotes struct{ Printer }
+
+func (discardedNotes) Notef(string, ...any) {}
+
+func TestRetryUsesCurrentRightsOfRecordsSigner(t *testing.T) { // R52
+	public, _ := ssh.NewPublicKey(make(ed25519.PublicKey, ed25519.PublicKeySize))
+	key, id := signerfile.Of(public), wire.NewMachineID()
+	key.Limits = &wire.SignerLimits{Commands: [][]string{{"id"}}, On: []string{wire.MachineTag("own")}}
+	team := &teamdir.View{People: []teamdir.Person{{Name: "mo", Keys: []teamdir.Key{{Fingerprint: key.Fingerprint, Line: teamdir.KeyLine(key, "mo")}}}}}
+	for name, c := range map[string]struct{ signer, machine, audience, command, want string }{
+		"allowed":         {key.Fingerprint, id, "own", "id", ""},
+		"removed key":     {"SHA256:removed", id, "own", "id", wire.OrderNotAllowed},
+		"private machine": {key.Fingerprint, wire.NewMachineID(), "own", "id", wire.OrderNotAllowed},
+		"outside --on":    {key.Fingerprint, id, "other", "id", wire.OrderNotAllowed},
+		"other command":   {key.Fingerprint, id, "own", "date", wire.OrderNotAllowed},
+	} {
+		p := statetest.InTeam(t, wire.Machine{ID: id})
+		if err := p.Machines().KeepAudienceKey(c.machine, localstate.AudienceKey{Value: c.audience}); err != nil {
+			t.Fatal(err)
+		}
+		job := &Job{Work: orderspec.Work{Argv: []wire.Exact{wire.Exact(c.command)}}, Machines: []lookup.Machine{{ID: c.machine}}}
+		err := (&TeamRecords{team: team, progress: discardedNotes{}}).adoptJob(p, job, "mo", &teamRecord{key: c.signer}, noon)
+		if fault.CodeOf(err) != c.want || (err == nil && job.Author != c.signer) {
+			t.Errorf("%s: got author %q, error %v", name, job.Author, err)
 		}
 	}
 }

@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"slices"
 	"testing"
+	"time"
 
 	"golang.org/x/crypto/ssh"
 
@@ -16,17 +17,19 @@ import (
 	"fleet.example/fleet/core/protocol/signerfile"
 	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/batch/orderspec"
 	"fleet.example/fleet/core/workstation/localstate"
 	"fleet.example/fleet/core/workstation/teamdir"
 )
 
 // adminKey signs member lists.
 type adminKey struct {
-	Key
 	signer ssh.Signer
 }
 
 func (k adminKey) PublicKey() (ssh.PublicKey, error) { return k.signer.PublicKey(), nil }
+
+func (adminKey) NeedsTouch() (bool, error) { return false, nil }
 
 func (k adminKey) Sign(message []byte, namespace string) ([]byte, error) {
 	return artifact.Sign(message, k.signer, namespace)
@@ -58,8 +61,14 @@ func clientInTeam(t *testing.T) *Client {
 
 func TestOrderNamesMemberListAndAuthor(t *testing.T) { // R49, R51
 	p := &Plan{by: clientInTeam(t)}
-	a := &Addressee{job: &Job{Author: "SHA256:colleague"}, order: new(wire.Order)}
-	if err := errors.Join(p.addLists(t.Context(), []*Addressee{a}), p.nameAuthors([]*Addressee{a})); err != nil {
+	a := &Addressee{job: &Job{Author: "SHA256:colleague"}}
+	a.ID = wire.NewMachineID()
+	a.audienceKey.Audience = "audience"
+	a.audienceKey.EncryptionKey = "key"
+	a.job.FirstOrder = "one"
+	a.job.Work = orderspec.Work{Argv: []wire.Exact{"true"}, Life: time.Hour}
+	p.by.Depot = nil
+	if err := p.signOrders(t.Context(), []*Addressee{a}, noon); err != nil {
 		t.Fatal(err)
 	}
 	if a.lists == nil || a.lists.Head != p.by.Plane.Team().Chain.Pin {

@@ -5,9 +5,13 @@ import (
 	"encoding/pem"
 	"net/http"
 	"net/http/httptest"
+	"os"
+	"path/filepath"
+	"strings"
 	"testing"
 
 	"fleet.example/fleet/core/client/planeclient"
+	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/machinekey"
 	"fleet.example/fleet/core/protocol/teamlist"
@@ -23,7 +27,11 @@ func TestNothingIsEncryptedUnderOutdatedList(t *testing.T) { // R46
 	for list, want := range map[teamlist.Digest]string{first: "", teamlist.File("later").Digest(): "team_list_older"} {
 		report := wire.MachineSigners{Team: &wire.TeamReport{Identity: string(first), List: string(list), Number: 2}}
 		report.Team.Signature, _ = key.Sign(machinekey.Signers, id, report.Statement())
-		server := httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		server := httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			if strings.HasPrefix(r.URL.Path, depot.PathTeam) {
+				json.NewEncoder(w).Encode(depot.TeamState{List: string(list)})
+				return
+			}
 			w.Header().Set("Content-Type", "application/json")
 			found := wire.ResolvedWord{Word: id, Machine: wire.Machine{ID: id}, Signers: &report}
 			json.NewEncoder(w).Encode(wire.Resolved{Schema: wire.SchemaResolved, Found: []wire.ResolvedWord{found}})
@@ -41,6 +49,19 @@ func TestNothingIsEncryptedUnderOutdatedList(t *testing.T) { // R46
 		p.team.inForce = inForce
 		if err := p.Lists().CheckLatestOfTeam(t.Context(), client, nil); fault.CodeOf(err) != want {
 			t.Errorf("got %v, want code %q", err, want)
+		}
+		d := &Depot{Storage: depot.BuiltIn{Client: depot.NewClient(server.URL, depot.PinOf(server.Certificate()), depot.Route{})}}
+		if err := p.Lists().CheckLatest(t.Context(), client, d, nil); fault.CodeOf(err) != want {
+			t.Errorf("list at the depot: got %v, want code %q", err, want)
+		}
+		p.team.view.Chain.Carrier = teamlist.CarrierDepot
+		p.team.view.Settings = &teamdir.Settings{Depot: new(teamdir.Depot)}
+		p.team.state = t.TempDir()
+		if err := os.WriteFile(filepath.Join(p.team.state, TeamLedgerFile), nil, 0o600); err != nil {
+			t.Fatal(err)
+		}
+		if err := p.Lists().CheckNotWithheld(t.Context(), client); fault.CodeOf(err) != want {
+			t.Errorf("directory in the depot: got %v, want code %q", err, want)
 		}
 		p.team.view.Chain.Withheld = true
 		if p.Lists().CheckLatestOfTeam(t.Context(), client, nil) == nil {

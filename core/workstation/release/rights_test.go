@@ -10,6 +10,8 @@ import (
 	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/batch"
+	"fleet.example/fleet/core/workstation/localstate"
+	"fleet.example/fleet/core/workstation/localstate/statetest"
 	"fleet.example/fleet/core/workstation/release/history"
 	"fleet.example/fleet/core/workstation/release/planner"
 	"fleet.example/fleet/core/workstation/release/storage"
@@ -39,10 +41,29 @@ func TestLimitedKeyCannotManageRelease(t *testing.T) { // R53
 	_, errs["rm"] = b.Remove(t.Context(), r)
 	_, errs["get"] = b.Get(t.Context(), r, "v1", t.TempDir(), false)
 	_, errs["keep"] = b.ReasonsToKeep(r)
+	client.Finder = &batch.Finder{Plane: statetest.InTeam(t)}
+	errs["--accept-gap"] = b.acceptLoss(t.Context(), r, 0)
 	_, errs["sync"] = b.Sync(t.Context(), Sync{})
 	for verb, err := range errs {
 		if fault.CodeOf(err) != wire.CodeForbidden {
 			t.Errorf("%s: got %v", verb, err)
 		}
+	}
+}
+
+func TestReleaseIsNotChangedWhileListIsInDoubt(t *testing.T) { // R46
+	public, _ := ssh.NewPublicKey(make(ed25519.PublicKey, ed25519.PublicKeySize))
+	full := wire.Signer{Fingerprint: ssh.FingerprintSHA256(public)}
+	r := &history.Release{Name: "till", Rights: history.Rights{Keys: []teamlist.Key{{Signer: full}}}}
+	p := statetest.InTeam(t)
+	p.Team().Chain.Withheld = true
+	client := &batch.Client{Finder: &batch.Finder{Plane: p}, Key: publicOnly{public: public}}
+	shelf := &storage.Shelf{Client: client, Team: p.Team()}
+	want := fault.CodeOf(localstate.TeamUndecided(p.Team()))
+	if _, err := (&sender{client: client, shelf: shelf}).newVersion(t.Context(), r, "v1", new(history.Body)); fault.CodeOf(err) != want {
+		t.Errorf("new version: got %v", err)
+	}
+	if err := (&Book{client: client, shelf: shelf}).acceptLoss(t.Context(), r, 0); fault.CodeOf(err) != want {
+		t.Errorf("--accept-gap: got %v", err)
 	}
 }

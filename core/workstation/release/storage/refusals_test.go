@@ -8,10 +8,15 @@ import (
 
 	"golang.org/x/crypto/ssh"
 
+	"fleet.example/fleet/core/depot"
+	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/batch"
+	"fleet.example/fleet/core/workstation/localstate"
+	"fleet.example/fleet/core/workstation/localstate/statetest"
 	"fleet.example/fleet/core/workstation/release/history"
+	"fleet.example/fleet/core/workstation/teamdir"
 )
 
 func TestOnlySignedEntriesSelectMachines(t *testing.T) { // R53
@@ -49,6 +54,37 @@ func TestRequireFullRejectsLimitedAndForeignKeys(t *testing.T) { // R53
 		r := &history.Release{Name: "till", Rights: history.Rights{Keys: []teamlist.Key{{Signer: listed}}}}
 		if err := s.RequireFull(r, "promotion"); (err == nil) != (name == "full") {
 			t.Errorf("%s: got %v", name, err)
+		}
+	}
+}
+
+func TestNoPerMachineFileIsAddedWhileListIsInDoubt(t *testing.T) { // R46
+	p := statetest.InTeam(t)
+	p.Team().Chain.Withheld = true
+	set := &EntrySet{shelf: &Shelf{Team: p.Team(), Client: &batch.Client{Finder: &batch.Finder{Plane: p}}}, release: new(history.Release)}
+	if err := set.Store(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	set.Added = map[string]history.Entry{"web": {}}
+	if err := set.Store(t.Context()); fault.CodeOf(err) != fault.CodeOf(localstate.TeamUndecided(p.Team())) {
+		t.Errorf("got %v", err)
+	}
+}
+
+func TestJobReadsOnlyFilesOfItsOwnVersion(t *testing.T) { // R53
+	key, err := depot.NewKey()
+	if err != nil {
+		t.Fatal(err)
+	}
+	s := &Shelf{Team: new(teamdir.View), Client: &batch.Client{Depot: &localstate.Depot{Key: key}}}
+	job := wire.Signer{Fingerprint: "job", OrdersOnly: true, Limits: &wire.SignerLimits{Releases: []string{"till"}}}
+	r := &history.Release{Name: "till", Rights: history.Rights{Keys: []teamlist.Key{{Signer: job}, {Signer: wire.Signer{Fingerprint: "member"}}}}}
+	body := &history.Body{Files: &depot.KeptFiles{Prefix: "files"}, Env: map[string]wire.Exact{"TOKEN": "secret"}}
+	files, _ := json.Marshal(body.Files)
+	for signer, want := range map[string]string{"job": string(files), "member": ""} {
+		sealed, err := s.SealFilesForJobs(r, &history.Revision{Signer: signer, Content: body})
+		if got, _ := key.Open(sealed); err != nil || string(got) != want {
+			t.Errorf("%s: got %q, error %v", signer, got, err)
 		}
 	}
 }

@@ -1,0 +1,26 @@
+package planeops
+
+import (
+	"testing"
+
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/naming"
+	"fleet.example/fleet/core/workstation/localstate"
+	"fleet.example/fleet/core/workstation/localstate/statetest"
+)
+
+func TestRenameSignsOnlyReplacementThatTeamKnows(t *testing.T) { // R48
+	id := wire.NewMachineID()
+	replacedBy := func(name string) wire.Machine {
+		return wire.Machine{ID: id, Labels: map[string]string{naming.ReplacedLabel: name}}
+	}
+	client := statetest.ClientOf(t, replacedBy("web"))
+	for signed, want := range map[string]bool{"web": true, "db": false} {
+		p := statetest.InTeam(t, replacedBy(signed))
+		err := relabelReplaced(t.Context(), p, client, "web", "shop")
+		got := p.Changes().Has(localstate.TeamChange{Kind: localstate.ChangeLabel, Subject: id, Name: naming.ReplacedLabel})
+		if err != nil || got != want {
+			t.Errorf("signed %s: got queued %t, error %v", signed, got, err)
+		}
+	}
+}

@@ -1,0 +1,44 @@
+package steps
+
+import (
+	"context"
+	"errors"
+	"testing"
+
+	"fleet.example/fleet/core/install/artifact"
+	"fleet.example/fleet/core/install/osservice"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/plugins/sdk"
+)
+
+// stoppedService is a service manager whose service is down.
+type stoppedService struct {
+	osservice.Manager
+	enabled bool
+}
+
+func (stoppedService) Description() sdk.Description { return sdk.Description{Name: "systemd"} }
+func (stoppedService) Close() error                 { return nil }
+
+func (s stoppedService) Status(context.Context, sdk.Host, sdk.Spec) (sdk.Status, error) {
+	return sdk.Status{State: sdk.StateStopped, AtBoot: s.enabled}, nil
+}
+
+func TestDisabledServiceIsNotRepaired(t *testing.T) { // R4, R29
+	for _, enabled := range []bool{true, false} {
+		env := &Setup{Report: func(wire.Step) {}, Notice: t.Logf, Verbosef: t.Logf}
+		inst := withTwoVersions(t, env)
+		inst.Record = &wire.ServiceRecord{Manager: "systemd"}
+		inst.Manager = stoppedService{enabled: enabled}
+		op := RepairingUpdate(env.NewProgress(""), inst, &artifact.Artifact{ID: "new"})
+		op.requireIdle = func(context.Context) error { return errors.New("the update has begun") }
+		if _, err := op.Run(t.Context()); HasCode(err, "stopped") == enabled {
+			t.Errorf("update, enabled %t: got %v", enabled, err)
+		}
+		inst.Manager = stoppedService{enabled: enabled}
+		change := VersionChange{Progress: op.progress, Inst: inst, AgentDown: true}
+		if _, err := ReturnToPrevious(t.Context(), change); HasCode(err, "stopped") == enabled {
+			t.Errorf("rollback, enabled %t: got %v", enabled, err)
+		}
+	}
+}

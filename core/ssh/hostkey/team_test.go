@@ -1,0 +1,58 @@
+package hostkey
+
+import (
+	"encoding/json"
+	"errors"
+	"os"
+	"path/filepath"
+	"testing"
+
+	"golang.org/x/crypto/ssh"
+
+	"fleet.example/fleet/core/fault"
+)
+
+func TestTeamPinCountsUnlessDisputed(t *testing.T) { // R2, R32
+	shared, _ := newKey(t)
+	other, _ := newKey(t)
+	place := Server{Name: "box"}
+	for name, own := range map[string]ssh.PublicKey{"none": nil, "same": shared, "other": other} {
+		s := store(t)
+		if own != nil {
+			if err := s.Set(t.Context(), place, own, ByPrompt); err != nil {
+				t.Fatal(err)
+			}
+		}
+		before, team := s.Stamp(), filepath.Join(filepath.Dir(s.path), "teams", "one")
+		text, err := json.Marshal([]Entry{{Name: "box", Keys: []Pin{PinOf(shared, ByTeam)}}})
+		if err := errors.Join(err, os.MkdirAll(team, 0o700), os.WriteFile(filepath.Join(team, TeamPinsFile), text, 0o600)); err != nil {
+			t.Fatal(err)
+		}
+		pins, err := s.Pins(place)
+		disputed := name == "other"
+		if pinned, _ := Check(place, pins, shared); pinned == disputed || (fault.CodeOf(err) == "host_key_disputed") != disputed {
+			t.Errorf("%s: got pinned %t, error %v", name, pinned, err)
+		}
+		if s.Stamp() == before {
+			t.Errorf("%s: open connections would miss the team's pin", name)
+		}
+	}
+}
+
+func TestKeyIsUnchangedOnlyForSameHost(t *testing.T) { // R2
+	s := store(t)
+	key, _ := newKey(t)
+	other, _ := newKey(t)
+	if err := s.Set(t.Context(), Server{"box", "bastion"}, key, ByPrompt); err != nil {
+		t.Fatal(err)
+	}
+	for name, got := range map[string]bool{
+		"same":       s.PinnedOnOtherRoute(Server{Name: "box"}, key),
+		"other key":  s.PinnedOnOtherRoute(Server{Name: "box"}, other),
+		"other host": s.PinnedOnOtherRoute(Server{Name: "web"}, key),
+	} {
+		if got != (name == "same") {
+			t.Errorf("%s: got %t", name, got)
+		}
+	}
+}

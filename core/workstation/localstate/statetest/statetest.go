@@ -1,0 +1,74 @@
+// Package statetest creates a workstation's state for tests.
+package statetest
+
+import (
+	"crypto/rand"
+	"encoding/json"
+	"encoding/pem"
+	"errors"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"path/filepath"
+	"testing"
+
+	"fleet.example/fleet/core/client/planeclient"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/localstate"
+	"fleet.example/fleet/core/workstation/teamdir"
+)
+
+// InTeam returns a workstation whose team has a chain, and has signed the names and labels of these machines.
+func InTeam(t testing.TB, signed ...wire.Machine) *localstate.Plane {
+	t.Helper()
+	env := map[string]string{"HOME": t.TempDir()}
+	dirs := localstate.DirsOf(func(name string) string { return env[name] })
+	p, err := dirs.SaveLogin(t.Context(), "https://p.example", "", "SHA256:x", wire.LoginAnswer{Token: "fs_x", Person: "dana"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	type entry struct {
+		Name   string            `json:"name"`
+		Labels map[string]string `json:"labels"`
+	}
+	entries := map[string]entry{}
+	for _, m := range signed {
+		entries[m.ID] = entry{m.Name, m.Labels}
+	}
+	view := &teamdir.View{Chain: new(teamdir.ChainView)}
+	view.List.Team = rand.Text()
+	stored, _ := filepath.Glob(env["HOME"] + "/.local/state/fleet/planes/*/plane.json")
+	dir := filepath.Dir(stored[0])
+	text, err := json.Marshal(entries)
+	err = errors.Join(
+		err,
+		os.WriteFile(filepath.Join(dir, "team-machines.json"), text, 0o600),
+		os.WriteFile(filepath.Join(dir, "team.json"), []byte("{}"), 0o600),
+		p.Membership().Apply(t.Context(), dirs, view),
+	)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return p
+}
+
+// ClientOf returns the client of a plane that responds to every request with one machine.
+func ClientOf(t testing.TB, m wire.Machine) *planeclient.Client {
+	t.Helper()
+	server := httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		w.Header().Set("Content-Type", "application/json")
+		if r.Method == http.MethodGet {
+			json.NewEncoder(w).Encode(wire.Machines{Schema: wire.SchemaMachines, Machines: []wire.Machine{m}})
+		} else {
+			json.NewEncoder(w).Encode(m)
+		}
+	}))
+	t.Cleanup(server.Close)
+	roots := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: server.Certificate().Raw})
+	client, err := planeclient.New(planeclient.Options{URL: server.URL, RootsPEM: string(roots)})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { client.Close() })
+	return client
+}

@@ -1,0 +1,91 @@
+package team
+
+import (
+	"bytes"
+	"cmp"
+	"crypto/ed25519"
+	"testing"
+
+	"golang.org/x/crypto/ssh"
+
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/install/artifact"
+	"fleet.example/fleet/core/protocol/signerfile"
+	"fleet.example/fleet/core/protocol/teamlist"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/localstate"
+	"fleet.example/fleet/core/workstation/teamdir"
+)
+
+type seededKey struct{ signer ssh.Signer }
+
+func newSeededKey(seed byte) seededKey {
+	signer, _ := ssh.NewSignerFromKey(ed25519.NewKeyFromSeed(bytes.Repeat([]byte{seed}, ed25519.SeedSize))) // the type is supported
+	return seededKey{signer}
+}
+
+func (k seededKey) PublicKey() (ssh.PublicKey, error) { return k.signer.PublicKey(), nil }
+func (k seededKey) lines() []string                   { return []string{signerfile.Of(k.signer.PublicKey()).Key} }
+func (seededKey) Close()                              {}
+
+func (k seededKey) Sign(message []byte, namespace string) ([]byte, error) {
+	return artifact.Sign(message, k.signer, namespace)
+}
+
+type loggedNotes struct{ *testing.T }
+
+func (n loggedNotes) Notef(format string, args ...any) { n.Logf(format, args...) }
+
+// adminSession returns the session of a new team's administrator. The team has one other member.
+func adminSession(t *testing.T, member seededKey) Session {
+	must := func(err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	admin, dir, env := newSeededKey(1), t.TempDir(), map[string]string{"HOME": t.TempDir()}
+	s := Session{Printer: loggedNotes{t}, Key: admin, Dirs: localstate.DirsOf(func(name string) string { return env[name] })}
+	s.Follow = func(v *teamdir.View) error { return s.Plane.Membership().Apply(t.Context(), s.Dirs, v) }
+	computer, err := s.Dirs.DepotKey()
+	must(err)
+	s.Plane, err = s.Dirs.SaveLogin(t.Context(), "https://p.example", "", "SHA256:x", wire.LoginAnswer{Token: "fs_x", Person: "dana"})
+	must(err)
+	pin, err := teamdir.Create(dir, teamlist.Member{Name: "dana", Admin: true, Keys: admin.lines()}, computer.Reader(), "", admin)
+	must(err)
+	must(Read(t.Context(), s.Dirs, dir, string(pin)))
+	v, err := s.Dirs.TeamAt(dir)
+	must(err)
+	must(s.Follow(v))
+	editor, err := Edit(t.Context(), s)
+	must(err)
+	defer editor.Close()
+	list := v.List.Clone()
+	list.Members = append(list.Members, teamlist.Member{Name: "mo", Keys: member.lines()})
+	must(editor.ReplaceList(t.Context(), list))
+	return s
+}
+
+func TestEveryListEditRequiresAdministrator(t *testing.T) { // R46
+	member, agree := newSeededKey(2), func() error { return nil }
+	s := adminSession(t, member)
+	for _, c := range []struct {
+		key  SigningKey
+		want string
+	}{{newSeededKey(3), "not_a_member"}, {member, "not_an_admin"}, {s.Key, ""}} {
+		s.Key = c.key
+		for verb, err := range map[string]error{
+			"sync --keep": Keep(t.Context(), s, []string{fp("kept")}),
+			"replace-key": Replacement{Member: "mo", New: signerOf("new")}.AddNewKey(t.Context(), s),
+			"rm":          (&Removal{Name: "mo"}).RemoveFromList(t.Context(), s, agree),
+		} {
+			if fault.CodeOf(err) != c.want {
+				t.Errorf("%s: got %v, want code %q", verb, err, c.want)
+			}
+		}
+		// An administrator's upgrade fails later, because the team has no settings.
+		if err := Upgrade(t.Context(), s, agree); fault.CodeOf(err) != cmp.Or(c.want, "team_invalid") {
+			t.Errorf("upgrade: got %v", err)
+		}
+	}
+}
