@@ -87,7 +87,10 @@ func (n *Notifier) findGroups(ctx context.Context, now time.Time) (map[groupKey]
 			g.coming++
 		}
 	}
-	if absences := groups[groupKey{cause: cause{kind: absent, begins: true}}]; absences != nil && len(absences.ripe) > 0 {
+	for key, absences := range groups {
+		if key.kind != absent || !key.begins || len(absences.ripe) == 0 {
+			continue
+		}
 		late, err := n.countLate(ctx, now)
 		if err != nil {
 			return nil, err

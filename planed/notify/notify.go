@@ -11,7 +11,7 @@
 //     for a while (see Notifier.settling). A machine has returned only if it still checks in after that.
 //   - Machines with the same cause are one event (see groups.go).
 //   - Messages about one machine keep their order (see send.go), and all share one retry timer (see retry.go).
-//   - An event counts as reported only after the program has succeeded, or has rejected it for eleven hours. The
+//   - An event counts as reported only after the program has succeeded, or has failed for eleven hours. The
 //     file is written at the end of a round. A crash can therefore repeat the events of one round, but it loses none.
 //   - Among several replicas, only the leader sends (see Duty). It saves its state in the store instead of
 //     the file, and the next leader continues from there.

@@ -13,10 +13,9 @@ const (
 	longestPause = 10
 	// downAfter is how many new messages must fail in a row before the receiver counts as down.
 	downAfter = 2
-	// A message is dropped when it has failed for keepRounds (over eleven hours), and at least maxFailures times.
-	// While the receiver is down, messages take turns, so each lasts longer.
+	// A message is dropped when it has failed for keepRounds (over eleven hours), and at least minAttempts times.
 	keepRounds  = 4096
-	maxFailures = 410
+	minAttempts = 12
 )
 
 // delivery is the history of one message. It is not saved, so a restart treats every message as new.
@@ -27,7 +26,7 @@ type delivery struct {
 }
 
 func (d *delivery) isDropped(round time.Duration) bool {
-	return d.failures >= maxFailures && time.Since(d.firstFailure) >= keepRounds*round
+	return d.failures >= minAttempts && time.Since(d.firstFailure) >= keepRounds*round
 }
 
 // retryTimer decides which messages may be sent.

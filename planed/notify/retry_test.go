@@ -105,10 +105,9 @@ func TestHeldMachineDoesNotHoldOthersWithSameCause(t *testing.T) {
 // Such a notifier may have sent its mail before a later step failed.
 func TestNotifierThatAlwaysFailsIsNotRetriedForever(t *testing.T) {
 	withPlane(t, func(p *plane) {
-		p.restartGrouped()
 		p.setOffline(true)
-		p.spread(unhealthy, 0, p.kiosks(2))
-		p.expect(12 * time.Hour)
+		p.spread(unhealthy, 0, p.kiosks(10))
+		p.expect(13 * time.Hour)
 		p.setOffline(false)
 		p.expect(10 * time.Minute)
 	})
