@@ -207,9 +207,10 @@ func replayInPlace(ctx context.Context, st store.Store, lost []wire.AuditEntry, 
 	return st.NoteReplayed(ctx, audit.Head(last))
 }
 
-// repeatCancellation cancels an order if the entry says that a user had done so. Otherwise fleet would offer to retry it.
+// repeatCancellation cancels an order if the entry says that a user had cancelled or stopped it. Otherwise fleet would offer to retry it.
 func repeatCancellation(ctx context.Context, st store.Orders, e wire.AuditEntry) error {
-	if e.Action != "order.end" || e.Detail["state"] != wire.OrderCancelled || e.Detail["code"] != "" {
+	wasCancelled := e.Action == "order.end" && e.Detail["state"] == wire.OrderCancelled && e.Detail["code"] == ""
+	if !wasCancelled && e.Action != "order.stop" {
 		return nil
 	}
 	by := machine.By{Actor: e.Actor, Owner: true}
@@ -217,7 +218,8 @@ func repeatCancellation(ctx context.Context, st store.Orders, e wire.AuditEntry)
 	if errors.Is(err, store.ErrNotFound) || errors.Is(err, order.ErrStarted) || errors.Is(err, order.ErrEnded) {
 		return nil
 	}
-	if err == nil && o.Voided() { // by a restore, or by a recovery from a shorter log
+	// A restore, or a recovery from a shorter log, may have voided it first. A dismissal would also cover a retry's failure.
+	if err == nil && o.Voided() && !o.Terms.Retried {
 		_, err = st.DismissOrders(ctx, wire.Dismissal{Submitter: o.Submitter, Batch: o.BatchOrID(), Machine: o.Machine}, by, e.At.Time)
 	}
 	return err

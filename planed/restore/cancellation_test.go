@@ -1,0 +1,48 @@
+package restore
+
+import (
+	"context"
+	"testing"
+	"time"
+
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/planed/machine"
+	"fleet.example/fleet/planed/order"
+	"fleet.example/fleet/planed/store"
+)
+
+// voidedOrder is a store whose only order was cancelled by a restore.
+type voidedOrder struct {
+	store.Store
+	retried, dismissed bool
+}
+
+func (s *voidedOrder) CancelOrder(context.Context, string, string, string, machine.By, time.Time) (*order.Order, error) {
+	o := &order.Order{State: wire.OrderCancelled, Code: wire.OrderPlaneRestored}
+	o.Terms.Retried = s.retried
+	return o, nil
+}
+
+func (s *voidedOrder) DismissOrders(context.Context, wire.Dismissal, machine.By, time.Time) (int, error) {
+	s.dismissed = true
+	return 1, nil
+}
+
+func TestOnlyUsersCancellationWithdrawsOfferToRetry(t *testing.T) { // R55
+	for name, c := range map[string]struct {
+		action, state, code string
+		retried, want       bool
+	}{
+		"cancelled":          {"order.end", wire.OrderCancelled, "", false, true},
+		"stopped":            {"order.stop", "", "", false, true},
+		"cancelled by fleet": {"order.end", wire.OrderCancelled, wire.OrderOutdated, false, false},
+		"expired":            {"order.end", wire.OrderExpired, "", false, false},
+		"retried since":      {"order.end", wire.OrderCancelled, "", true, false},
+	} {
+		st := &voidedOrder{retried: c.retried}
+		entry := wire.AuditEntry{Action: c.action, Detail: map[string]string{"state": c.state, "code": c.code}}
+		if err := repeatCancellation(t.Context(), st, entry); err != nil || st.dismissed != c.want {
+			t.Errorf("%s: got dismissed %t, %v", name, st.dismissed, err)
+		}
+	}
+}
