@@ -116,6 +116,7 @@ type Client struct {
 	url, pin  string
 	transport *http.Transport
 	ports     *portDialer // nil if there is only one port to try
+	skipsPort bool        // see Route.SaveTraffic
 	borrowed  bool
 }
 
@@ -150,9 +151,9 @@ func newClient(url, pin string, route Route, dial dialFunc) *Client {
 		ExpectContinueTimeout:  2 * time.Second,
 	}
 	history := cmp.Or(route.Ports, new(PortHistory))
-	skipPlanePort := route.SaveTraffic && !history.usedPlanePort.Load()
-	if skipPlanePort || !(Location{URL: url, Pin: pin}).HasSecondPort() {
-		return &Client{url: url, pin: pin, transport: route.Proxy.Apply(transport, route.ProxyRoots)}
+	hasSecondPort := Location{URL: url, Pin: pin}.HasSecondPort()
+	if !hasSecondPort || (route.SaveTraffic && !history.usedPlanePort.Load()) {
+		return &Client{url: url, pin: pin, transport: route.Proxy.Apply(transport, route.ProxyRoots), skipsPort: hasSecondPort}
 	}
 	ports := &portDialer{open: route.Proxy.Tunnel(transport.DialContext, route.ProxyRoots), config: config, history: history}
 	transport.DialTLSContext = ports.dial
@@ -161,7 +162,7 @@ func newClient(url, pin string, route Route, dial dialFunc) *Client {
 
 // Borrow returns a client that uses the same connections, and leaves them open when it is closed.
 func (c *Client) Borrow() *Client {
-	return &Client{url: c.url, pin: c.pin, transport: c.transport, ports: c.ports, borrowed: true}
+	return &Client{url: c.url, pin: c.pin, transport: c.transport, ports: c.ports, skipsPort: c.skipsPort, borrowed: true}
 }
 
 // Close closes the idle connections, unless they are borrowed.
@@ -253,6 +254,9 @@ func (c *Client) unreachable(ctx context.Context, err error) error {
 		err = fmt.Errorf("%w; port %s also failed: %v", own, planePort, describeFailure(both.plane))
 	case ctx.Err() == nil || proxy.Failure(err) != nil:
 		err = describeFailure(err)
+		if refusal, is := err.(proxyError); is && c.skipsPort {
+			err = proxyError{error: refusal.error} // port 443 may be allowed
+		}
 	case c.ports != nil && c.ports.tryingBoth.Load() > 0:
 		err = fmt.Errorf("%w; port %s was also tried", ErrSilent, planePort)
 	default:

@@ -236,6 +236,10 @@ func TestBothPortsGoThroughProxy(t *testing.T) {
 			if _, err := h.ask(t, route, serveOnPipes(t, nil, h.connect).dial); (err == nil) != c.works || ProxyForbids(err) != c.forbids {
 				t.Errorf("%+v: got %v", c, err)
 			}
+			route.SaveTraffic = true
+			if _, err := h.ask(t, route, serveOnPipes(t, nil, h.connect).dial); err == nil || ProxyForbids(err) {
+				t.Errorf("%+v: one port is no proof against the proxy, got %v", c, err)
+			}
 		})
 	}
 }
