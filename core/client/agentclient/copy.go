@@ -3,7 +3,6 @@ package agentclient
 import (
 	"context"
 	"net"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -105,7 +104,11 @@ const sharingCheck = 500 * time.Millisecond
 
 // SharesConnection reports whether another command uses the connection to either end of a copy.
 func SharesConnection(ctx context.Context, places []CopyPlace) bool {
-	return slices.ContainsFunc(places, func(p CopyPlace) bool { return StateOf(ctx, p.Client.dialer).Shared })
+	shares := false
+	for _, p := range places { // asking also tells the mux that this command can yield, so ask at both ends
+		shares = StateOf(ctx, p.Client.dialer).Shared || shares
+	}
+	return shares
 }
 
 // YieldWhileShared keeps pacing.Yields up to date until the context ends.

@@ -66,8 +66,8 @@ func (t *traffic) add(bytes int, now time.Time) {
 	}
 }
 
-// shouldYield reports whether a copy helps another command by yielding. Beside an unpaced bulk transfer, keystrokes wait
-// anyway, and the copy would only starve.
+// shouldYield reports whether a copy helps another command by yielding. An unpaced bulk transfer may fill the queue
+// anyway, and the copy would then starve.
 func (s *sharing) shouldYield(asker string) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
