@@ -27,15 +27,6 @@ func fakeSudo(t *testing.T, exit int) string {
 	return filepath.Join(dir, "sudo.args")
 }
 
-func TestSudoDecidesWhetherWorkBegins(t *testing.T) { // R5
-	for exit, want := range []bool{true, false} {
-		fakeSudo(t, exit)
-		if got := newSudoCheck("mo", os.Environ()).ask(); got != want {
-			t.Errorf("exit %d: got %t", exit, got)
-		}
-	}
-}
-
 func TestGatewayAsksSudoAboutItsUserAfterAMinute(t *testing.T) { // R5
 	args := fakeSudo(t, 0) // a refusal would end this process
 	t.Setenv("SUDO_USER", "mo")

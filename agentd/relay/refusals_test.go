@@ -37,7 +37,7 @@ func TestRelayEndsWithItsPermission(t *testing.T) { // R50
 		if err := errors.Join(err, os.WriteFile(filepath.Join(data, c.file), nil, 0o600)); err != nil {
 			t.Fatal(err)
 		}
-		// Without a lifetime, the relay ends at once, with exit code 0 unless the machine objects.
+		// Without a lifetime, the relay ends immediately, with exit code 0 unless the machine objects.
 		m := &relay{host: &host{plan: wire.RelayPlan{Data: data, Runtime: t.TempDir(), Signer: key.Fingerprint}}}
 		if end := m.watch(t.Context()).(*ending); end.exit != c.want {
 			t.Errorf("%s: got exit code %d (%v), want %d", name, end.exit, end, c.want)
