@@ -101,6 +101,20 @@ func TestLimitedKeyStopsOnlyItsOwnOrders(t *testing.T) { // R37
 	})
 }
 
+func TestLimitedKeyCannotEndAnotherKeysPreparation(t *testing.T) { // R37
+	onBench(t, func(b bench) {
+		b.r.Sessions, b.r.spawn = hangingStart{b.world}, b.r.starts.Go
+		b.hand("a", ordinary)
+		full := b.signer
+		b.signer = limitedKey("ci")
+		if said := b.stop(b.signStop(thisMachine, "a")); len(b.r.starting) != 1 {
+			t.Errorf("the limited key stopped the order: %q", said)
+		}
+		b.signer = full
+		b.expect(b.stop(b.signStop(thisMachine, "a")), "a refused stopped", "receipt a")
+	})
+}
+
 func TestKeyEndsAtItsTime(t *testing.T) { // R37
 	onBench(t, func(b bench) {
 		b.signer = wire.Signer{Limits: &wire.SignerLimits{Until: wire.Time{Time: b.now.Add(10 * time.Minute)}}}

@@ -68,7 +68,7 @@ func TestSelectionSkipsMachineWithDisputedLabel(t *testing.T) { // R48
 		"plane added the label":   {"beta", `"site": "north"`, true, true},
 		"plane hides the machine": {"stable", `"ring": "beta"`, true, false},
 	} {
-		m := wire.Machine{ID: wire.NewMachineID(), Name: "web", Labels: map[string]string{"ring": c.atPlane}}
+		m := wire.Machine{ID: wire.NewMachineID(), Name: "web", Labels: map[string]string{"ring": c.atPlane, "unsigned": "yes"}}
 		p, client := planeWith(t, m, c.signed)
 		list, leftOut, err := CheckedPlaces(t.Context(), p, client, wire.MachineFilter{Selector: "ring=beta"})
 		if err != nil || len(list) != 1 || hasCode(leftOut[m.ID], "label_disputed") != c.disputed {
