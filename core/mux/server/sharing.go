@@ -11,7 +11,7 @@ import (
 // A command that moves bulkBytes within bulkPeriod, as rsync does, counts as a bulk transfer for the next bulkPeriod.
 const (
 	bulkBytes  = 512 << 10
-	bulkPeriod = 10 * time.Second
+	bulkPeriod = 30 * time.Second
 )
 
 // sharing tracks the commands that have streams on a connection. The zero value is ready, and is safe for concurrent use.

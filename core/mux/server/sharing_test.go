@@ -16,11 +16,12 @@ func TestCopyYieldsOnlyWhereThatHelps(t *testing.T) { // R32
 	}{
 		"alone":                  {closes: true},
 		"idle shell":             {shell: true, closes: true, want: true},
-		"htop":                   {perSecond: 20e3, want: true},
+		"htop":                   {perSecond: 10e3, want: true},
 		"rsync":                  {perSecond: 100e3},
+		"rsync on a slow link":   {perSecond: 20e3},
 		"shell and rsync":        {shell: true, perSecond: 100e3},
 		"shell after rsync":      {shell: true, perSecond: 100e3, closes: true, want: true},
-		"editor after its start": {perSecond: 1e6, pause: 10 * time.Second, want: true},
+		"editor after its start": {perSecond: 1e6, pause: 30 * time.Second, want: true},
 		"shell and another copy": {shell: true, perSecond: 1e6, asks: true, want: true},
 	} {
 		synctest.Test(t, func(t *testing.T) {
