@@ -71,7 +71,9 @@ func runAgent(ctx context.Context, d *device) (err error) {
 		Paused: never, Changed: b.loop.Kick, Log: noLog}
 	b.health.Init()
 	b.uploads = &outputupload.Uploader{Sessions: b, Paused: never, Key: b.runner.SigningKey, PlaneNow: time.Now, Log: noLog,
-		Dial: func(grant *wire.DepotGrant, _ bool) outputupload.Storage { return depot.NewWriter(grant, depot.Route{}) }}
+		Dial: func(grant *wire.DepotGrant, _ bool) outputupload.Storage {
+			return depot.NewWriter(grant, depot.Route{})
+		}}
 	b.uploads.Init()
 	b.releases = &release.Keeper{File: b.path(agentpath.ReleasesFile), Dir: b.path(agentpath.ReleaseChecksDir), Changed: b.reportSoon}
 	b.settleReleases()
