@@ -83,7 +83,7 @@ func TestOutputIsNotEncryptedForOutdatedTeam(t *testing.T) { // R46
 	c := clientInTeam(t)
 	for _, c.lacksList = range []bool{false, true} {
 		if got := slices.Contains(c.outputReaders(), c.Plane.Team().Chain.Key); got == c.lacksList {
-			t.Errorf("lacks a list %t: got team's key %t", c.lacksList, got)
+			t.Errorf("encrypted for the team = %t, want %t", got, !c.lacksList)
 		}
 	}
 }
