@@ -241,7 +241,7 @@ The previous store is kept in the data directory as ` + restore.FormerFile + `.
 A PostgreSQL plane is also restored to a file. Stop all replicas first. Afterwards, move the
 store to a new database with planed migrate.`,
 		Flags: append(command.JSONFlags(false), requiredDataFlag(),
-			command.String(&opts.replayAudit, "replay-audit", "", "read a copy of the audit log from `FILE`, and apply the deletions and locks made since the backup"),
+			command.String(&opts.replayAudit, "replay-audit", "", "read a copy of the audit log from `FILE`, and apply the deletions, locks and cancellations made since the backup"),
 			databaseLostFlag(&opts.databaseLost),
 			command.Bool(&opts.acceptOtherRoot, "accept-other-root", "restore even if the machines do not trust the root in the data directory"),
 			command.Bool(&opts.acceptLostDeletions, "accept-lost-deletions", "restore without a copy of the audit log")),

@@ -25,9 +25,11 @@ func recoverRollbackCommand() *command.Command {
 unannounced backup: deleted machines and tokens, locked users and retired credentials work
 again. When the plane notices, it holds the existing orders until you run this command.
 
-As planed restore does, this replays the lost removals and locks from a copy of the audit log,
-and requests undone rotations again. By default, it uses the file that serve --audit-sink set
-aside on this host. It then cancels the held orders, and invalidates all sessions and
+As planed restore does, this replays the lost removals, locks and cancellations from a copy of
+the audit log, and requests undone rotations again. By default, it uses the file that
+serve --audit-sink set aside on this host.
+
+It then cancels the held orders, and invalidates all sessions and
 invitations. The plane can keep running. If you find a more complete log later, run the command
 again with --replay-audit.`,
 		Flags: append(command.JSONFlags(false), dataFlag(),

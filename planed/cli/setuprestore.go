@@ -15,7 +15,7 @@ import (
 func (opts *setupOptions) restoreFlags() command.Flags {
 	return command.Flags{
 		command.String(&opts.restore.Pin, "ca-pin", "", "verify the backup against `PIN` (default: the pin in the recovery key file)"),
-		command.String(&opts.restore.Audit, "replay-audit", "", "without a team, replay the deletions and locks in the audit `FILE`"),
+		command.String(&opts.restore.Audit, "replay-audit", "", "without a team, replay the deletions, locks and cancellations in the audit `FILE`"),
 		command.Bool(&opts.restore.Accept, "accept-lost-deletions", "without a team, accept that everything deleted or locked since the backup works again"),
 		databaseLostFlag(&opts.restore.DatabaseLost),
 		command.String(&opts.unpack, "unpack", "", "only verify the backup and extract its files into the new `DIR`"),
