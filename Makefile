@@ -35,7 +35,7 @@ COMMA    := ,
 # $(call BUILD,MORE) builds with more tags than TAGS. The linker drops the debug information, so the compiler need not
 # write it. That, and fewer garbage collections in the compiler, save a quarter of the time.
 # FLEET_INSTRUMENT comes from contrib/test/instrument.
-BUILD     = $(if $(filter -race,$(FLEET_INSTRUMENT)),CGO_ENABLED=1 )GOGC=400 $(GO) build $(FLEET_INSTRUMENT) -tags $(TAGS)$(1) -trimpath -buildvcs=false -gcflags all=-dwarf=false -ldflags '$(LDFLAGS)'
+BUILD     = $(if $(filter -race,$(FLEET_INSTRUMENT)),CGO_ENABLED=1 )GOGC=400 $(GO) build -tags $(TAGS)$(1) -trimpath -buildvcs=false -gcflags all=-dwarf=false $(FLEET_INSTRUMENT) -ldflags '$(LDFLAGS)'
 # fleet-host trusts the key that signs the artifacts of this build.
 SIGNER    = -ldflags '$(LDFLAGS) -X "main.artifactSigner=$(shell cut -d" " -f1,2 $(SIGN_KEY).pub 2>/dev/null)"'
 # agentd speaks only HTTP/1.1, so it leaves out the code for HTTP/2.

@@ -10,12 +10,15 @@ mkdir -p "$out"
 mkdir -m 777 $reports
 trap 'rm -rf $reports' EXIT
 trap 'exit 130' INT TERM HUP
+: >$reports/.reports # for instrument.VisibleDir
 status=0
 suites() { make --no-print-directory test-all RACE= TIMEOUT=4h "$@" || status=$?; }
 
 case $1 in
 race)
-  export FLEET_INSTRUMENT=-race
+  # Instrumented compression and key exchange are so slow that programs miss their deadlines.
+  export FLEET_INSTRUMENT="-race -gcflags=compress/flate=-race=false -gcflags=github.com/klauspost/...=-race=false -gcflags=crypto/internal/...=-race=false"
+  export GORACE=atexit_sleep_ms=0
   suites TAGS=urfave_cli_no_docs,instrumented,netgo,osusergo
   for report in "$reports"/race.*; do
     [ -s "$report" ] || continue

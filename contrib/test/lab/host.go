@@ -317,7 +317,7 @@ func (h *Host) runOnce(b *boot) (int, error) {
 		"--network-namespace-path="+h.lab.namespace(fmt.Sprintf("h%d", h.n)),
 		"-D", h.root())
 	if os.Getenv(instrument.Variable) != "" {
-		cmd.Args = append(cmd.Args, "--bind="+instrument.Dir)
+		cmd.Args = append(cmd.Args, "--bind="+instrument.Dir+":"+instrument.LabMount)
 	}
 	if h.spec.NetAdmin {
 		cmd.Args = append(cmd.Args, "--capability=CAP_NET_ADMIN")

@@ -11,10 +11,11 @@ import (
 )
 
 func init() {
-	os.Setenv("GOCOVERDIR", instrument.Dir) // the runtime reads it just before package main initializes
-	go func() {                             // lasts as long as the process, because tests usually kill daemons, which then write nothing
+	dir := instrument.VisibleDir()
+	os.Setenv("GOCOVERDIR", dir) // the runtime reads it just before package main initializes
+	go func() {                  // lasts as long as the process, because tests usually kill daemons, which then write nothing
 		for range time.Tick(5 * time.Second) {
-			coverage.WriteCountersDir(instrument.Dir)
+			coverage.WriteCountersDir(dir)
 		}
 	}()
 }

@@ -7,4 +7,4 @@ import "C"
 
 import "fleet.example/fleet/contrib/test/instrument"
 
-func init() { C.__sanitizer_set_report_path(C.CString(instrument.Dir + "/race")) }
+func init() { C.__sanitizer_set_report_path(C.CString(instrument.VisibleDir() + "/race")) }
