@@ -1,9 +1,13 @@
 package ssh
 
 import (
+	"errors"
 	"net"
+	"strings"
 	"sync"
 	"time"
+
+	"golang.org/x/crypto/ssh"
 )
 
 // arrivals wraps a connection to notify waiters of incoming data.
@@ -76,6 +80,24 @@ func (c *Conn) NextArrival() <-chan struct{} {
 func (c *Conn) Ping() {
 	_, timeout := keepaliveTimes(c.Config)
 	c.CheckAlive(timeout)
+}
+
+// sendKeepalive returns when the server has answered, or the connection has ended.
+func (c *Conn) sendKeepalive() error {
+	const name = "keepalive@openssh.com"
+	if !strings.HasPrefix(string(c.client.ServerVersion()), "SSH-2.0-tinyssh") {
+		_, _, err := c.client.SendRequest(name, true, nil)
+		return err
+	}
+	// tinyssh answers a request with SSH_MSG_UNIMPLEMENTED, which makes x/crypto/ssh disconnect. It does refuse unknown channels.
+	channel, _, err := c.client.OpenChannel(name, nil)
+	if err == nil {
+		return channel.Close()
+	}
+	if _, refused := errors.AsType[*ssh.OpenChannelError](err); refused {
+		return nil
+	}
+	return err
 }
 
 // RoundTrip returns the round-trip time that was measured during the login.

@@ -22,6 +22,8 @@ func (d deafServer) SendRequest(string, bool, []byte) (bool, []byte, error) {
 	return false, nil, io.EOF
 }
 
+func (deafServer) ServerVersion() []byte { return []byte("SSH-2.0-deaf") }
+
 func (d deafServer) Close() error {
 	close(d.closed)
 	return nil

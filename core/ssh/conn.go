@@ -390,8 +390,7 @@ func (c *Conn) Done() <-chan struct{} { return c.ended }
 func (c *Conn) CheckAlive(within time.Duration) bool {
 	answered := make(chan error, 1)
 	go func() { // this goroutine ends when the answer comes or the connection is closed
-		_, _, err := c.client.SendRequest("keepalive@openssh.com", true, nil)
-		answered <- err
+		answered <- c.sendKeepalive()
 	}()
 	asked := time.Now()
 	for left := within; left > 0; {

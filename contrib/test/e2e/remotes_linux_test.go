@@ -167,6 +167,9 @@ func (r remote) on(w *world, h *lab.Host) []string {
 	if r.port != 0 {
 		args = append(args, "-p", fmt.Sprint(r.port))
 	}
+	if r.port == portTiny || r.port == portDropbear { // these servers must get keepalives during the test
+		args = append(args, "-o", "ServerAliveInterval=1", "-o", "ServerAliveCountMax=15")
+	}
 	return args
 }
 
