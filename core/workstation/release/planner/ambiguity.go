@@ -60,11 +60,12 @@ func settles(later, v *history.Revision, m *history.Machine) bool {
 	}
 	_, knowsName := later.Content.MachineIDs[c.Name]
 	switch {
-	case c.ByDevice.IsCoveredBy(parts):
+	case c.ByDevice.IsCoveredBy(parts), c.Excludes() && c.ByName.IsCoveredBy(parts):
 		return true
-	case c.Excludes():
-		excludesDevice := later.Mark() == v.Mark() && slices.Contains(later.Selection().Except, c.Device)
-		return knowsName || excludesDevice || c.ByName.IsCoveredBy(parts)
+	case c.Excludes() && later.Mark() == v.Mark():
+		return knowsName || slices.Contains(later.Selection().Except, c.Device)
+	case c.Excludes(): // another version's exclusion says nothing about this one, unless it covers both machines
+		return knowsName && mentions(c.Device)
 	case later.Mark() == v.Mark():
 		return knowsName || mentions(c.Device)
 	}
@@ -93,7 +94,7 @@ func settlingSteps(r *history.Release, a Ambiguity) (steps []remedy.Step) {
 		}
 	}
 	if len(steps) < 2 {
-		steps = append(steps, remedy.Fix(fmt.Sprintf("to choose its machines again, publish a new version of %s that names or excludes %s", r.Name, c.Name)))
+		steps = append(steps, remedy.Fix(fmt.Sprintf("to choose its machines again, publish a new version of %s for all of them that names or excludes %s", r.Name, c.Name)))
 	}
 	return steps
 }
