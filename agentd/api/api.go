@@ -34,7 +34,7 @@ import (
 	"net"
 	"net/http"
 	"strings"
-	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
@@ -94,8 +94,7 @@ type Server struct {
 	// SessionWarning returns the text of wire.HeaderWarning, or "". It can be nil.
 	SessionWarning func(ctx context.Context) string
 
-	once      sync.Once
-	forwards  chan struct{}
+	forwards  atomic.Int32 // open forwarded connections
 	fileCalls fileCallSet
 	copies    copies
 	sshAgents sshagent.Sockets
@@ -240,7 +239,6 @@ func (s *Server) awaitsGroups(r *http.Request, ask bool) bool {
 
 // AgentServer returns the server for agent.sock. The server requires a listener created by Listen.
 func (s *Server) AgentServer() *HTTP {
-	s.once.Do(func() { s.forwards = make(chan struct{}, maxForwards) })
 	rest := s.mux(agentRoutes)
 	srv := s.server(s.authenticate(limitConns(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if strings.HasPrefix(r.URL.EscapedPath(), wire.PathFiles) {

@@ -20,7 +20,7 @@ func (s *Server) identity(w http.ResponseWriter, _ *http.Request) error {
 
 func (s *Server) status(w http.ResponseWriter, _ *http.Request) error {
 	st := s.Agent.Status()
-	st.Forwards, st.Copies, st.Workspaces = len(s.forwards), s.copies.count()+s.fileCalls.count(), s.Workspaces.InUse()
+	st.Forwards, st.Copies, st.Workspaces = int(s.forwards.Load()), s.copies.count()+s.fileCalls.count(), s.Workspaces.InUse()
 	return answer(w, st)
 }
 

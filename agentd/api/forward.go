@@ -55,12 +55,11 @@ func (s *Server) beginForward(w http.ResponseWriter, r *http.Request) (done func
 		w.Header().Set("Upgrade", wire.UpgradeForward)
 		return nil, refuse(http.StatusUpgradeRequired, wire.CodeBadRequest, "a forwarding request needs the header Upgrade: "+wire.UpgradeForward)
 	}
-	select {
-	case s.forwards <- struct{}{}:
-		return func() { <-s.forwards }, nil
-	default:
+	if s.forwards.Add(1) > maxForwards {
+		s.forwards.Add(-1)
 		return nil, refuse(http.StatusTooManyRequests, wire.CodeBusy, fmt.Sprintf("too many forwarded connections (limit %d)", maxForwards))
 	}
+	return func() { s.forwards.Add(-1) }, nil
 }
 
 // switchProtocol upgrades the client's connection to the given protocol and passes the connection to serve().
