@@ -14,10 +14,11 @@ import (
 // voidedOrder is a store whose only order was cancelled by a restore.
 type voidedOrder struct {
 	store.Store
-	retried, dismissed bool
+	retried, cancelled, dismissed bool
 }
 
 func (s *voidedOrder) CancelOrder(context.Context, string, string, string, machine.By, time.Time) (*order.Order, error) {
+	s.cancelled = true
 	o := &order.Order{State: wire.OrderCancelled, Code: wire.OrderPlaneRestored}
 	o.Terms.Retried = s.retried
 	return o, nil
@@ -34,7 +35,7 @@ func TestOnlyUsersCancellationWithdrawsOfferToRetry(t *testing.T) { // R55
 		retried, want       bool
 	}{
 		"cancelled":          {"order.end", wire.OrderCancelled, "", false, true},
-		"stopped":            {"order.stop", "", "", false, true},
+		"stopped":            {"order.stop", "", "", false, false},
 		"cancelled by fleet": {"order.end", wire.OrderCancelled, wire.OrderOutdated, false, false},
 		"expired":            {"order.end", wire.OrderExpired, "", false, false},
 		"retried since":      {"order.end", wire.OrderCancelled, "", true, false},
@@ -43,6 +44,9 @@ func TestOnlyUsersCancellationWithdrawsOfferToRetry(t *testing.T) { // R55
 		entry := wire.AuditEntry{Action: c.action, Detail: map[string]string{"state": c.state, "code": c.code}}
 		if err := repeatCancellation(t.Context(), st, entry); err != nil || st.dismissed != c.want {
 			t.Errorf("%s: got dismissed %t, %v", name, st.dismissed, err)
+		}
+		if c.action == "order.stop" && st.cancelled {
+			t.Errorf("%s: an order that has run was cancelled, which hides its result", name)
 		}
 	}
 }

@@ -207,10 +207,10 @@ func replayInPlace(ctx context.Context, st store.Store, lost []wire.AuditEntry, 
 	return st.NoteReplayed(ctx, audit.Head(last))
 }
 
-// repeatCancellation cancels an order if the entry says that a user had cancelled or stopped it. Otherwise fleet would offer to retry it.
+// repeatCancellation cancels an order if the entry says that a user had done so. Otherwise fleet would offer to retry it.
+// A stopped order has run, so it must remain open to the machine's result.
 func repeatCancellation(ctx context.Context, st store.Orders, e wire.AuditEntry) error {
-	wasCancelled := e.Action == "order.end" && e.Detail["state"] == wire.OrderCancelled && e.Detail["code"] == ""
-	if !wasCancelled && e.Action != "order.stop" {
+	if e.Action != "order.end" || e.Detail["state"] != wire.OrderCancelled || e.Detail["code"] != "" {
 		return nil
 	}
 	by := machine.By{Actor: e.Actor, Owner: true}
