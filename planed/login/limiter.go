@@ -49,10 +49,7 @@ func (l *Limiter) source(remote string) [16]byte {
 
 // keyed returns an HMAC of id, using a key that only this process knows.
 func (l *Limiter) keyed(id string) [16]byte {
-	l.once.Do(func() {
-		rand.Read(l.key[:])
-		l.window = map[[16]byte]*failures{}
-	})
+	l.once.Do(func() { rand.Read(l.key[:]) })
 	h := hmac.New(sha256.New, l.key[:])
 	h.Write([]byte(id))
 	return [16]byte(h.Sum(nil)[:16])
@@ -81,6 +78,9 @@ func (l *Limiter) Fail(remote string) (wait time.Duration) {
 	now := l.Now()
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	if l.window == nil {
+		l.window = map[[16]byte]*failures{}
+	}
 	f := l.window[src]
 	if f == nil || now.Sub(f.since) >= limitWindow {
 		if f == nil && len(l.window) >= limitSources {

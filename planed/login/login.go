@@ -353,6 +353,7 @@ func (u uses) expire(now time.Time) {
 
 // Sweep forgets expired nonces.
 func (v *Verifier) Sweep() {
+	v.init()
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	now := v.Now()
