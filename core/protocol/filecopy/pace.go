@@ -63,6 +63,17 @@ func (l *lane) awaitRoom(want int) (int, error) {
 	return want, l.err
 }
 
+// forkWindow gives a new lane its first window.
+func (l *lane) forkWindow(added *lane) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	added.mu.Lock()
+	defer added.mu.Unlock()
+	if l.window != nil {
+		added.window.inherit(l.window)
+	}
+}
+
 func (l *lane) wake() {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -95,6 +95,7 @@ func TestYieldingCopyFillsLinkButNotItsQueue(t *testing.T) { // R32
 		"slow and far":      {2, 150 * ms, 1, true, true, 0},
 		"fast and far":      {30, 100 * ms, 1, true, true, 0},
 		"three copies":      {2, 25 * ms, 3, true, true, 0},
+		"two copies, far":   {2, 125 * ms, 2, true, true, 0},
 		"other traffic":     {2, 25 * ms, 1, true, true, 300 * ms},
 		"shell opens later": {2, 25 * ms, 1, false, true, 0},
 		"shell closes":      {2, 25 * ms, 1, true, false, 0},
@@ -122,6 +123,37 @@ func TestYieldingCopyFillsLinkButNotItsQueue(t *testing.T) { // R32
 				t.Logf("%s: used %.0f%% of the link, and queued up to %v", name, 100*used, link.longest)
 				if isShort := link.longest < 450*ms; used < 0.9 || isShort != c.later {
 					t.Errorf("%s: want 90%% of the link, and a short queue: %t", name, c.later)
+				}
+			})
+		})
+	}
+}
+
+func TestShortCopyKeepsItsSpeedOnLongLink(t *testing.T) { // R32
+	const ms = time.Millisecond
+	for name, c := range map[string]struct {
+		mbits          float64
+		oneWay, jitter time.Duration
+	}{
+		"satellite":      {10, 300 * ms, 0},
+		"slow satellite": {2, 300 * ms, 0},
+		"mobile":         {10, 100 * ms, 250 * ms},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			var wg sync.WaitGroup
+			defer wg.Wait()
+			ctx, cancel := context.WithCancel(t.Context())
+			defer cancel()
+			link := &bottleneck{perSecond: c.mbits * 1e6 / 8, oneWay: c.oneWay}
+			link.flood(ctx, &wg, NewPacing(true))
+			const seconds = 20
+			for i := range seconds {
+				link.locked(func() { link.oneWay = c.oneWay + time.Duration(min(i%4, 1))*c.jitter })
+				time.Sleep(time.Second)
+			}
+			link.locked(func() {
+				if used := float64(link.delivered) / link.perSecond / seconds; used < 0.9 || link.longest > 4*(c.oneWay+c.jitter) {
+					t.Errorf("%s: used %.0f%% of the link, and queued up to %v", name, 100*used, link.longest)
 				}
 			})
 		})

@@ -102,6 +102,7 @@ func (s *Sender) AddLane(conn net.Conn) error {
 		return errors.New("the copy accepts no further connections")
 	}
 	l := newLane(s.ctx, conn, sending, s.compression, s.o.Pacing)
+	s.main.forkWindow(l)
 	s.lanes = append(s.lanes, l)
 	s.wg.Go(func() {
 		for {

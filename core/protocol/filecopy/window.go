@@ -5,8 +5,13 @@ import "time"
 const (
 	// queueTarget is how much delay a yielding copy may add to its connection.
 	queueTarget = 150 * time.Millisecond
+	// A link is long if its round trip exceeds longTrip, or if it holds longBytes in transit. There, jitter and TCP's own pacing
+	// look like a queue, and each drain leaves the link idle for long. So the copy may add a round trip more, and drains less often.
+	longTrip       = 350 * time.Millisecond
+	longBytes      = 96 << 10
+	longDrainEvery = 3 * drainEvery
 	// firstWindow and minWindow are in bytes.
-	firstWindow = 32 << 10
+	firstWindow = 96 << 10
 	minWindow   = 4 << 10
 	// A window grows by at most these factors in one round trip, before and after it has first caused a queue.
 	firstGrowth = 3
@@ -28,10 +33,12 @@ const (
 type window struct {
 	size            int64
 	hasQueued       bool
+	isLong          bool // see longTrip
 	sent, confirmed int64
 	writes          []timedWrite  // the unconfirmed ones
-	period          time.Time     // the interval of drainEvery to which `base` belongs
+	period          time.Time     // the start of the interval between drains to which `base` belongs
 	base            time.Duration // the shortest round trip; 0 before the first
+	distance        time.Duration // the shortest round trip of all periods
 	latest          time.Duration // the latest round trip, up to maxDrain
 	drainedAt       time.Time
 	refillTime      time.Duration // the previous base
@@ -44,10 +51,19 @@ type timedWrite struct {
 	end, inFlight int64 // both include the write itself
 }
 
+// inherit gives an added lane the first lane's measurements. Its own would mistake that lane's queue for distance.
+func (w *window) inherit(first *window) {
+	w.size = max(first.size/4, minWindow)
+	w.period = first.period
+	w.base = first.base
+	w.distance = first.distance
+	w.isLong = first.isLong
+}
+
 // reserve returns how many of `want` bytes may be sent now, and counts them as sent.
 func (w *window) reserve(want int, now time.Time) int {
 	inFlight := w.sent - w.confirmed
-	if period := now.Truncate(drainEvery); !period.Equal(w.period) {
+	if period := now.Truncate(drainEvery); w.isDrainDue(period) {
 		if inFlight > 0 || now.Sub(period) < w.latest { // the other lanes need as long to drain
 			return 0
 		}
@@ -63,6 +79,13 @@ func (w *window) reserve(want int, now time.Time) int {
 	w.sent += n
 	w.writes = append(w.writes, timedWrite{now, w.sent, inFlight + n})
 	return int(n)
+}
+
+func (w *window) isDrainDue(period time.Time) bool {
+	if w.isLong {
+		return !period.Truncate(longDrainEvery).Equal(w.period.Truncate(longDrainEvery))
+	}
+	return !period.Equal(w.period)
 }
 
 // limit reopens the window gradually after a drain, because a burst would queue for a whole round trip.
@@ -100,15 +123,29 @@ func (w *window) resize(inFlight int64, took time.Duration) {
 	if w.hasQueued {
 		growth = laterGrowth
 	}
-	fitting := int64(float64(inFlight) * min(float64(w.base+queueTarget)/float64(took), float64(growth)))
+	w.measureDistance(inFlight, took)
+	target := queueTarget
+	if w.isLong {
+		target += w.distance
+	}
+	fitting := int64(float64(inFlight) * min(float64(w.base+target)/float64(took), float64(growth)))
 	switch queued := took - w.base; {
-	case queued < queueTarget/4: // the link has room to spare
+	case queued < target/4: // the link has room to spare
 		w.size = max(w.size, growth*inFlight)
 		return
-	case queued < queueTarget:
+	case queued < target:
 		w.size = max(w.size, fitting)
 	default:
 		w.size = max(minWindow, fitting)
 	}
 	w.hasQueued = true
+}
+
+// measureDistance updates `distance` and isLong. A round trip above maxDrain means a full queue rather than a long link.
+func (w *window) measureDistance(inFlight int64, took time.Duration) {
+	if w.distance == 0 || took < w.distance {
+		w.distance = took
+	}
+	inTransit := float64(inFlight) * float64(w.distance) / float64(took)
+	w.isLong = w.distance < maxDrain && (w.distance > longTrip || inTransit >= longBytes)
 }
