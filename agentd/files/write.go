@@ -217,12 +217,21 @@ func (w *writeOp) makeDirs(dir string) error {
 		if err != nil {
 			return err
 		}
-		// The umask of agentd is stricter than that of the account.
-		if err := errors.Join(created.Chmod(0o777&^w.files.Umask), created.Close()); err != nil {
+		if err := errors.Join(w.permitDir(created), created.Close()); err != nil {
 			return err
 		}
 	}
 	return w.syncParent(dir)
+}
+
+// permitDir applies the account's umask to a new directory, because agentd's own umask is stricter. It keeps the setgid
+// bit, which the directory inherits from its parent.
+func (w *writeOp) permitDir(dir *os.File) error {
+	st, err := dir.Stat()
+	if err != nil {
+		return err
+	}
+	return dir.Chmod((st.Mode() & fs.ModeSetgid) | (0o777 &^ w.files.Umask))
 }
 
 // temporary creates a temporary file with mode 0600 next to the destination.
