@@ -162,8 +162,8 @@ func (s Machines) LearnAudienceKey(machine string, id wire.Identity) (AudienceKe
 // overwriting existing keys. It continues after a failure and returns the first error.
 func (s Machines) copyAudienceKeys(from *Plane) error {
 	all, err := os.ReadDir(from.file(audienceKeyDir))
-	if os.IsNotExist(err) {
-		return nil
+	if os.IsNotExist(err) { // a member may know all encryption keys from the team's directory
+		err = nil
 	}
 	for _, e := range all {
 		if !wire.IsMachineID(e.Name()) || Exists(s.plane.file(audienceKeyDir, e.Name())) {

@@ -7,7 +7,9 @@ import (
 	"slices"
 	"testing"
 
+	"fleet.example/fleet/core/protocol/machinekey"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/secret"
 )
 
 func TestStateIsKeptAfterPlaneMoves(t *testing.T) {
@@ -52,5 +54,44 @@ func TestStateIsKeptAfterPlaneMoves(t *testing.T) {
 				t.Errorf("after the plane has moved back, the records are %q", got)
 			}
 		})
+	}
+}
+
+func TestOnlyUnusedAdmissionsFollowPlane(t *testing.T) { // R7
+	for audienceKey, want := range map[string]string{"": "secret key", "joined": " "} {
+		from, to := &Plane{dir: t.TempDir()}, &Plane{dir: t.TempDir()}
+		id := wire.NewMachineID()
+		err := errors.Join(
+			from.Machines().writeAudienceKey(id, AudienceKey{Name: "box", Value: audienceKey}),
+			from.Admissions().Keep(id, Admission{Secret: secret.Of("secret"), Key: secret.Of("key")}),
+			to.Machines().copyAudienceKeys(from),
+		)
+		if err != nil {
+			t.Fatal(err)
+		}
+		copied, err := to.Admissions().Get(id)
+		if got := copied.Secret.Reveal() + " " + copied.Key.Reveal(); err != nil || got != want {
+			t.Errorf("encryption key %q: got %q, %v; want %q", audienceKey, got, err, want)
+		}
+	}
+}
+
+func TestSigningKeysFollowPlaneWithoutEncryptionKeys(t *testing.T) {
+	from, to := &Plane{dir: t.TempDir()}, &Plane{dir: t.TempDir()}
+	id := wire.NewMachineID()
+	key, _ := machinekey.Derive(secret.Of("seed"), "one")
+	err := errors.Join(
+		from.Machines().writeMachineKey(id, KeyRecord{Key: key.Public()}),
+		from.Machines().ExpectProofs(),
+		to.Machines().copyAudienceKeys(from),
+	)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if got, err := to.Machines().Key(id); err != nil || got != key.Public() {
+		t.Errorf("got signing key %q, %v; want %q", got, err, key.Public())
+	}
+	if !to.Machines().ExpectsProofs() {
+		t.Error("unsigned results are accepted at the new URL")
 	}
 }
