@@ -1,6 +1,7 @@
 package agent
 
 import (
+	"context"
 	"crypto/ed25519"
 	"errors"
 	"fmt"
@@ -15,16 +16,19 @@ import (
 	"fleet.example/fleet/agentd/credential"
 	"fleet.example/fleet/agentd/health"
 	"fleet.example/fleet/agentd/outputupload"
+	"fleet.example/fleet/agentd/release"
 	"fleet.example/fleet/agentd/session"
 	"fleet.example/fleet/agentd/shim"
 	"fleet.example/fleet/agentd/signers"
 	"fleet.example/fleet/core/protocol/signerfile"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/filelock"
 )
 
 func TestRelayedSessionEndsWithItsSigner(t *testing.T) { // R50
 	t.Run("order ended", func(t *testing.T) { testRelayedSessionEnds(t, (*Agent).orderEnded) })
 	t.Run("signers changed", func(t *testing.T) { testRelayedSessionEnds(t, func(a *Agent) { a.readSigners() }) })
+	t.Run("agentd started", func(t *testing.T) { testRelayedSessionEnds(t, startOrders) })
 }
 
 func testRelayedSessionEnds(t *testing.T, event func(*Agent)) {
@@ -43,10 +47,9 @@ func testRelayedSessionEnds(t *testing.T, event func(*Agent)) {
 		dir, relayDir := filepath.Join(a.sessions.Dir, id), filepath.Join(a.sessions.Dir, relay)
 		record := fmt.Appendf(nil, `{"id": %q, "meeting": {"session": %q, "signer": %q}}`, id, relay, guest.Fingerprint)
 		err := errors.Join(
-			os.MkdirAll(filepath.Join(dir, filepath.Dir(shim.SavedFile)), 0o700),
+			os.MkdirAll(dir, 0o700),
 			os.MkdirAll(relayDir, 0o700),
 			os.WriteFile(filepath.Join(dir, "record"), record, 0o600),
-			shim.Mark(dir, shim.SavedFile), // counts as running without a session host
 		)
 		if state == "cancelled" {
 			err = errors.Join(err, shim.Mark(relayDir, shim.StopFile))
@@ -54,6 +57,7 @@ func testRelayedSessionEnds(t *testing.T, event func(*Agent)) {
 		if err != nil {
 			t.Fatal(err)
 		}
+		holdSessionLock(t, dir)
 		a.store = credential.Open(credential.Dir(a.Dirs.Data))
 		a.health = new(health.Keeper)
 		a.uploads = new(outputupload.Uploader)
@@ -75,5 +79,27 @@ func TestExpiredRelayDoesNotStart(t *testing.T) { // R50
 		if (refusalCode(err) == wire.OrderExpiredCode) != (left <= 0) {
 			t.Errorf("%v left: got %v", left, err)
 		}
+	}
+}
+
+// startOrders runs only the startup of runOrders.
+func startOrders(a *Agent) {
+	a.Log = hclog.NewNullLogger()
+	a.releases = &release.Keeper{File: filepath.Join(a.Dirs.Data, "releases")}
+	a.signers.Store(nil) // a new process has no earlier report to compare with
+	ctx, cancel := context.WithCancel(context.Background())
+	defer cancel()
+	a.runOrders(ctx, cancel)
+}
+
+// holdSessionLock makes a session count as running, without a session host.
+func holdSessionLock(t *testing.T, dir string) {
+	lock, err := os.Create(filepath.Join(dir, shim.LockFile))
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { lock.Close() })
+	if err := filelock.Try(lock); err != nil {
+		t.Fatal(err)
 	}
 }

@@ -115,3 +115,21 @@ func TestKeysAreCheckedAgainAfterDownload(t *testing.T) { // R51
 		}
 	}
 }
+
+func TestPerMachineFileAddsOnlyItsOwnName(t *testing.T) {
+	for name, c := range map[string]struct{ shared, entries string }{
+		"allowed":                      {"app", "site"},
+		"shared file of the same name": {"site", "site"},
+		"other name":                   {"app", "zone"},
+		"additional name":              {"app", "site zone"},
+	} {
+		files := t.TempDir()
+		if err := os.WriteFile(filepath.Join(files, c.shared), nil, 0o600); err != nil {
+			t.Fatal(err)
+		}
+		e := &entry{Name: "site", Archive: archiveOf(t, c.entries)}
+		if err := e.unpack(t.TempDir(), files); (err == nil) != (name == "allowed") {
+			t.Errorf("%s: got %v", name, err)
+		}
+	}
+}
