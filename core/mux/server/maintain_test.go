@@ -27,3 +27,26 @@ func TestSleepIsDetectedByWallClock(t *testing.T) { // R32
 		}
 	})
 }
+
+func TestOnlyIdleConnectionIsDropped(t *testing.T) {
+	longAgo := time.Now().Add(-2 * time.Hour)
+	for name, c := range map[string]struct {
+		limit time.Duration
+		conn  *sharedConn
+	}{
+		"idle":             {time.Hour, &sharedConn{used: longAgo}},
+		"no limit":         {0, &sharedConn{used: longAgo}},
+		"within the limit": {3 * time.Hour, &sharedConn{used: longAgo}},
+		"client":           {time.Hour, &sharedConn{used: longAgo, clients: 1}},
+		"background task":  {time.Hour, &sharedConn{used: longAgo, busy: 1}},
+		"dialing":          {time.Hour, &sharedConn{used: longAgo, attempt: &attempt{cancel: func() {}}}},
+	} {
+		s := &Server{conns: map[string]*sharedConn{c.conn.key: c.conn}}
+		s.Idle = c.limit
+		c.conn.server = s
+		s.checkConn(c.conn, false)
+		if dropped := len(s.conns) == 0; dropped != (name == "idle") {
+			t.Errorf("%s: got dropped %t", name, dropped)
+		}
+	}
+}

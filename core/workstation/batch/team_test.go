@@ -3,7 +3,9 @@ package batch
 import (
 	"crypto/ed25519"
 	"crypto/rand"
+	"encoding/json"
 	"errors"
+	"net/http"
 	"os"
 	"path/filepath"
 	"slices"
@@ -13,12 +15,16 @@ import (
 	"golang.org/x/crypto/ssh"
 
 	"fleet.example/fleet/core/depot"
+	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/install/artifact"
+	"fleet.example/fleet/core/protocol/machinekey"
 	"fleet.example/fleet/core/protocol/signerfile"
 	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/core/workstation/batch/orderspec"
 	"fleet.example/fleet/core/workstation/localstate"
+	"fleet.example/fleet/core/workstation/localstate/statetest"
 	"fleet.example/fleet/core/workstation/teamdir"
 )
 
@@ -37,26 +43,37 @@ func (k adminKey) Sign(message []byte, namespace string) ([]byte, error) {
 
 // clientInTeam returns the client of a new team's administrator.
 func clientInTeam(t *testing.T) *Client {
-	r := newResults(t)
+	c, _ := createTeam(t, newResults(t).plane)
+	return c
+}
+
+// createTeam is like clientInTeam for an existing workstation. It also returns the team's state directory.
+func createTeam(t *testing.T, p *localstate.Plane) (*Client, string) {
+	must := func(err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
 	signer, signerErr := ssh.NewSignerFromKey(ed25519.NewKeyFromSeed(make([]byte, ed25519.SeedSize)))
 	own, ownErr := depot.NewKey()
 	shared, err := depot.NewKey()
-	r.must(errors.Join(signerErr, ownErr, err))
+	must(errors.Join(signerErr, ownErr, err))
 	key := adminKey{signer: signer}
 	list := teamlist.List{Team: rand.Text(), Number: 1, Key: shared.Reader()}
 	list.Members = []teamlist.Member{{Name: "dana", Admin: true, Keys: []string{signerfile.Of(signer.PublicKey()).Key}}}
 	first, err := teamlist.SignList(list, key)
-	r.must(err)
+	must(err)
 	env := map[string]string{"HOME": t.TempDir()}
 	dirs := localstate.DirsOf(func(name string) string { return env[name] })
 	state, err := dirs.TeamState(list.Team)
-	r.must(err)
+	must(err)
 	given := teamlist.Update{First: first.Digest, Head: first.Digest, Lists: []teamlist.File{first.File}}
-	r.must(os.WriteFile(filepath.Join(state, localstate.TeamGivenFile), given.Format(), 0o600))
+	must(os.WriteFile(filepath.Join(state, localstate.TeamGivenFile), given.Format(), 0o600))
 	view := &teamdir.View{Chain: &teamdir.ChainView{Identity: first.Digest, Pin: first.Digest, Key: list.Key}}
 	view.List.Team = list.Team
-	r.must(r.plane.Membership().Apply(t.Context(), dirs, view))
-	return &Client{Finder: &Finder{Plane: r.plane}, Key: key, Depot: &localstate.Depot{Key: own}}
+	must(p.Membership().Apply(t.Context(), dirs, view))
+	return &Client{Finder: &Finder{Plane: p}, Key: key, Depot: &localstate.Depot{Key: own}}, state
 }
 
 func TestOrderNamesMemberListAndAuthor(t *testing.T) { // R49, R51
@@ -84,6 +101,42 @@ func TestOutputIsNotEncryptedForOutdatedTeam(t *testing.T) { // R46
 	for _, c.lacksList = range []bool{false, true} {
 		if got := slices.Contains(c.outputReaders(), c.Plane.Team().Chain.Key); got == c.lacksList {
 			t.Errorf("encrypted for the team = %t, want %t", got, !c.lacksList)
+		}
+	}
+}
+
+func TestWithheldListStopsOnlyWorkOfOthers(t *testing.T) { // R46
+	id := wire.NewMachineID()
+	key, _ := machinekey.Derive(secret.Of("seed"), "one")
+	c, state := createTeam(t, statetest.InTeam(t, wire.Machine{ID: id}))
+	team := c.Plane.Team()
+	team.Chain.Carrier = teamlist.CarrierDepot
+	team.Settings = &teamdir.Settings{Depot: new(teamdir.Depot)}
+	err := errors.Join(c.Plane.Machines().KeepKey(id, key.Public()), os.WriteFile(filepath.Join(state, localstate.TeamLedgerFile), nil, 0o600))
+	if err != nil {
+		t.Fatal(err)
+	}
+	for reported, refusal := range map[teamlist.Digest]string{team.Chain.Pin: "", teamlist.File("later").Digest(): "team_list_older"} {
+		report := wire.MachineSigners{Team: &wire.TeamReport{Identity: string(team.Chain.Identity), List: string(reported), Number: 2}}
+		report.Team.Signature, _ = key.Sign(machinekey.Signers, id, report.Statement())
+		c.Client = statetest.ClientFor(t, func(w http.ResponseWriter, _ *http.Request) {
+			found := wire.ResolvedWord{Word: id, Machine: wire.Machine{ID: id}, Signers: &report}
+			json.NewEncoder(w).Encode(wire.Resolved{Schema: wire.SchemaResolved, Found: []wire.ResolvedWord{found}})
+		})
+		for name, work := range map[string]struct {
+			author  string
+			release *wire.ReleaseMark
+			want    string
+		}{
+			"new command":         {},
+			"own retry":           {author: c.Plane.Login().Key()},
+			"colleague's command": {author: "SHA256:colleague", want: refusal},
+			"release":             {release: new(wire.ReleaseMark), want: refusal},
+		} {
+			to := &Addressee{job: &Job{Author: work.author}, order: &wire.Order{Release: work.release}}
+			if err := (&Plan{by: c}).addLists(t.Context(), []*Addressee{to}); fault.CodeOf(err) != work.want {
+				t.Errorf("%s: got %v, want code %q", name, err, work.want)
+			}
 		}
 	}
 }

@@ -36,33 +36,45 @@ type loggedNotes struct{ *testing.T }
 
 func (n loggedNotes) Notef(format string, args ...any) { n.Logf(format, args...) }
 
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+// loggedIn returns the session of a new workstation without a team.
+func loggedIn(t *testing.T, key seededKey) Session {
+	env := map[string]string{"HOME": t.TempDir()}
+	dirs := localstate.DirsOf(func(name string) string { return env[name] })
+	p, err := dirs.SaveLogin(t.Context(), "https://p.example", "", "SHA256:x", wire.LoginAnswer{Token: "fs_x", Person: "dana"})
+	must(t, err)
+	follow := func(v *teamdir.View) error { return p.Membership().Apply(t.Context(), dirs, v) }
+	return Session{Printer: loggedNotes{t}, Key: key, Dirs: dirs, Plane: p, Follow: follow}
+}
+
+func followTeam(t *testing.T, s Session, dir, pin string) {
+	must(t, Read(t.Context(), s.Dirs, dir, pin))
+	v, err := s.Dirs.TeamAt(dir)
+	must(t, err)
+	must(t, s.Follow(v))
+}
+
 // adminSession returns the session of a new team's administrator. The team has one other member.
 func adminSession(t *testing.T, member seededKey) Session {
-	must := func(err error) {
-		t.Helper()
-		if err != nil {
-			t.Fatal(err)
-		}
-	}
-	admin, dir, env := newSeededKey(1), t.TempDir(), map[string]string{"HOME": t.TempDir()}
-	s := Session{Printer: loggedNotes{t}, Key: admin, Dirs: localstate.DirsOf(func(name string) string { return env[name] })}
-	s.Follow = func(v *teamdir.View) error { return s.Plane.Membership().Apply(t.Context(), s.Dirs, v) }
+	admin, dir := newSeededKey(1), t.TempDir()
+	s := loggedIn(t, admin)
 	computer, err := s.Dirs.DepotKey()
-	must(err)
-	s.Plane, err = s.Dirs.SaveLogin(t.Context(), "https://p.example", "", "SHA256:x", wire.LoginAnswer{Token: "fs_x", Person: "dana"})
-	must(err)
+	must(t, err)
 	pin, err := teamdir.Create(dir, teamlist.Member{Name: "dana", Admin: true, Keys: admin.lines()}, computer.Reader(), "", admin)
-	must(err)
-	must(Read(t.Context(), s.Dirs, dir, string(pin)))
-	v, err := s.Dirs.TeamAt(dir)
-	must(err)
-	must(s.Follow(v))
+	must(t, err)
+	followTeam(t, s, dir, string(pin))
 	editor, err := Edit(t.Context(), s)
-	must(err)
+	must(t, err)
 	defer editor.Close()
-	list := v.List.Clone()
+	list := s.Plane.Team().List.Clone()
 	list.Members = append(list.Members, teamlist.Member{Name: "mo", Keys: member.lines()})
-	must(editor.ReplaceList(t.Context(), list))
+	must(t, editor.ReplaceList(t.Context(), list))
 	return s
 }
 
@@ -77,6 +89,7 @@ func TestEveryListEditRequiresAdministrator(t *testing.T) { // R46
 		for verb, err := range map[string]error{
 			"sync --keep": Keep(t.Context(), s, []string{fp("kept")}),
 			"replace-key": Replacement{Member: "mo", New: signerOf("new")}.AddNewKey(t.Context(), s),
+			"restored":    ReplaceLostList(t.Context(), s, Witnesses{}),
 			"rm":          (&Removal{Name: "mo"}).RemoveFromList(t.Context(), s, agree),
 		} {
 			if fault.CodeOf(err) != c.want {
@@ -87,5 +100,27 @@ func TestEveryListEditRequiresAdministrator(t *testing.T) { // R46
 		if err := Upgrade(t.Context(), s, agree); fault.CodeOf(err) != cmp.Or(c.want, "team_invalid") {
 			t.Errorf("upgrade: got %v", err)
 		}
+	}
+}
+
+func TestMemberSavesOnlySettingsThatNeedNoAdministrator(t *testing.T) { // R46
+	member := newSeededKey(2)
+	s := adminSession(t, member)
+	save := func(settings teamdir.Settings) {
+		editor, err := Edit(t.Context(), s)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer editor.Close()
+		_, err = writeDraft(editor, &draft{settings: settings})
+		if err := editor.finishWrite(t.Context(), err); err != nil {
+			t.Fatal(err)
+		}
+	}
+	save(teamdir.Settings{Plane: "https://p.example", Pin: "system"})
+	s.Key = member
+	save(teamdir.Settings{Plane: "https://other.example", Pin: "system", AuthorizedKeys: true})
+	if v := s.Plane.Team(); v.Settings.Plane != "https://p.example" || !v.Settings.AuthorizedKeys || len(v.Problems) > 0 {
+		t.Errorf("got settings %+v, problems %q", v.Settings, v.Problems)
 	}
 }

@@ -55,13 +55,21 @@ func InTeam(t testing.TB, signed ...wire.Machine) *localstate.Plane {
 // ClientOf returns the client of a plane that responds to every request with one machine.
 func ClientOf(t testing.TB, m wire.Machine) *planeclient.Client {
 	t.Helper()
-	server := httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		w.Header().Set("Content-Type", "application/json")
+	return ClientFor(t, func(w http.ResponseWriter, r *http.Request) {
 		if r.Method == http.MethodGet {
 			json.NewEncoder(w).Encode(wire.Machines{Schema: wire.SchemaMachines, Machines: []wire.Machine{m}})
 		} else {
 			json.NewEncoder(w).Encode(m)
 		}
+	})
+}
+
+// ClientFor returns the client of a plane whose responses come from a handler that writes JSON.
+func ClientFor(t testing.TB, respond http.HandlerFunc) *planeclient.Client {
+	t.Helper()
+	server := httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		w.Header().Set("Content-Type", "application/json")
+		respond(w, r)
 	}))
 	t.Cleanup(server.Close)
 	roots := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: server.Certificate().Raw})

@@ -1,0 +1,121 @@
+package team
+
+import (
+	"crypto/ed25519"
+	"errors"
+	"fmt"
+	"strings"
+	"testing"
+
+	"golang.org/x/crypto/ssh"
+
+	"fleet.example/fleet/core/depot"
+	"fleet.example/fleet/core/install/artifact"
+	"fleet.example/fleet/core/protocol/signerfile"
+	"fleet.example/fleet/core/protocol/teamlist"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/batch"
+	"fleet.example/fleet/core/workstation/lookup"
+	"fleet.example/fleet/core/workstation/team"
+)
+
+type adminKey struct{ signer ssh.Signer }
+
+func (k adminKey) PublicKey() (ssh.PublicKey, error) { return k.signer.PublicKey(), nil }
+
+func (k adminKey) Sign(message []byte, namespace string) ([]byte, error) {
+	return artifact.Sign(message, k.signer, namespace)
+}
+
+// longChain returns each state of a team whose member lists are too large for one order, the oldest first.
+func longChain(t *testing.T) (states []*teamlist.InForce) {
+	signer, signerErr := ssh.NewSignerFromKey(ed25519.NewKeyFromSeed(make([]byte, ed25519.SeedSize)))
+	teamKey, keyErr := depot.NewKey()
+	if err := errors.Join(signerErr, keyErr); err != nil {
+		t.Fatal(err)
+	}
+	list := teamlist.List{Team: strings.Repeat("A", 26), Number: 1, Key: teamKey.Reader()}
+	list.Members = []teamlist.Member{{Name: "dana", Admin: true, Keys: []string{signerfile.Of(signer.PublicKey()).Key}}}
+	for i := range 2000 {
+		list.Kept = append(list.Kept, fmt.Sprintf("SHA256:%042dA", i))
+	}
+	var files []teamlist.File
+	var previous []*teamlist.Signed
+	for range 6 {
+		signed, err := teamlist.SignList(list, adminKey{signer}, previous...)
+		if err != nil {
+			t.Fatal(err)
+		}
+		previous = []*teamlist.Signed{signed}
+		files = append(files, signed.File)
+		state, err := teamlist.Begin(teamlist.Update{First: signed.Identity(), Head: signed.Digest, Lists: files})
+		if err != nil {
+			t.Fatal(err)
+		}
+		states = append(states, state)
+	}
+	return states
+}
+
+// planFor plans a sync for machines that all report the same member list and features.
+func planFor(latest *teamlist.InForce, count int, reported teamlist.Digest, features ...string) orderPlan {
+	s := &syncRun{opts: new(syncOptions), agents: map[string]wire.MachineAgent{}, reports: map[string]wire.MachineSigners{}}
+	s.Delivery = team.Delivery{InForce: latest, List: latest.Flat(latest.ForNewParty())}
+	var job batch.Job
+	for range count {
+		id := wire.NewMachineID()
+		s.agents[id] = wire.MachineAgent{Answers: features}
+		s.reports[id] = wire.MachineSigners{Team: &wire.TeamReport{List: string(reported)}}
+		job.Machines = append(job.Machines, lookup.Machine{ID: id})
+	}
+	return s.planOrders([]batch.Job{job})
+}
+
+func TestSyncSendsLongChainInSteps(t *testing.T) { // R49
+	states := longChain(t)
+	oldest, latest := states[0], states[len(states)-1]
+
+	t.Run("steps lead to the latest list", func(t *testing.T) {
+		plan := planFor(latest, 1, oldest.Head.Digest, wire.FeatureTeamSteps)
+		if len(plan.rounds) < 2 || len(plan.jobs) != 1 {
+			t.Fatalf("got %d rounds and %d jobs, want several rounds and one job", len(plan.rounds), len(plan.jobs))
+		}
+		var staged *teamlist.Staged
+		var err error
+		replaced := map[string]bool{}
+		for i, round := range plan.rounds {
+			step := round[0]
+			if !step.Work.Repair || replaced[step.Work.Replaces] || step.Lists.Size() > wire.MaxSealedOrder {
+				t.Errorf("step %d: got repair %t, replaces %q, %d bytes", i, step.Work.Repair, step.Work.Replaces, step.Lists.Size())
+			}
+			replaced[step.Work.Replaces] = true
+			if staged, err = oldest.Stage(*step.Lists, staged); err != nil {
+				t.Fatalf("step %d: %v", i, err)
+			}
+		}
+		reached, err := oldest.Apply(*plan.jobs[0].Lists, staged)
+		if err != nil || reached.Head.Digest != latest.Head.Digest {
+			t.Errorf("the machine did not reach the latest list: %v", err)
+		}
+	})
+
+	t.Run("other machines get no steps", func(t *testing.T) {
+		for name, plan := range map[string]orderPlan{
+			"one list behind": planFor(latest, 1, states[len(states)-2].Head.Digest, wire.FeatureTeamSteps),
+			"unknown list":    planFor(latest, 1, teamlist.File("other").Digest(), wire.FeatureTeamSteps),
+			"old agent":       planFor(latest, 1, oldest.Head.Digest),
+		} {
+			if len(plan.rounds) != 0 || len(plan.jobs) != 1 {
+				t.Errorf("%s: got %d rounds and %d jobs, want only one job", name, len(plan.rounds), len(plan.jobs))
+			}
+		}
+	})
+
+	t.Run("machines over the quota are postponed", func(t *testing.T) {
+		fitting := maxSteps / latest.Update(oldest.Head.Digest).Size()
+		plan := planFor(latest, fitting+1, oldest.Head.Digest, wire.FeatureTeamSteps)
+		if got := len(plan.rounds[0][0].Machines); got != fitting || len(plan.postponed) != 1 {
+			t.Errorf("%d machines get steps and %d are postponed, want %d and 1", got, len(plan.postponed), fitting)
+		}
+	})
+}
