@@ -158,12 +158,12 @@ func (s Machines) LearnAudienceKey(machine string, id wire.Identity) (AudienceKe
 	return known, s.KeepAudienceKey(machine, known)
 }
 
-// copyAudienceKeys copies the machines' keys and unused admissions from the state of another URL of the plane, without
+// copyAudienceKeys copies the encryption keys and unused admissions from the state of another URL of the plane, without
 // overwriting existing keys. It continues after a failure and returns the first error.
 func (s Machines) copyAudienceKeys(from *Plane) error {
 	all, err := os.ReadDir(from.file(audienceKeyDir))
-	if os.IsNotExist(err) { // a member may know all encryption keys from the team's directory
-		err = nil
+	if os.IsNotExist(err) {
+		return nil
 	}
 	for _, e := range all {
 		if !wire.IsMachineID(e.Name()) || Exists(s.plane.file(audienceKeyDir, e.Name())) {
@@ -177,9 +177,7 @@ func (s Machines) copyAudienceKeys(from *Plane) error {
 			err = rerr
 		}
 	}
-	admissionsErr := s.plane.Admissions().copyAdmissions(from)
-	keysErr := s.copyMachineKeys(from)
-	return cmp.Or(err, admissionsErr, keysErr)
+	return cmp.Or(err, s.plane.Admissions().copyAdmissions(from))
 }
 
 // Forget removes the links, encryption keys and unused admissions of machines that were deleted at the plane.

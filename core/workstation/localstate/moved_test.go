@@ -4,6 +4,7 @@ import (
 	"encoding/pem"
 	"errors"
 	"net/http/httptest"
+	"os"
 	"slices"
 	"testing"
 
@@ -37,7 +38,14 @@ func TestStateIsKeptAfterPlaneMoves(t *testing.T) {
 				a.KeepURLs(ctx, "", "https://also.example"), a.Links().Save(ctx, Link{Machine: id, Host: "box"})); err != nil {
 				t.Fatal(err)
 			}
+			key, _ := machinekey.Derive(secret.Of("seed"), "one")
+			if err := errors.Join(a.Machines().writeMachineKey(id, KeyRecord{Key: key.Public()}), a.Machines().ExpectProofs()); err != nil {
+				t.Fatal(err)
+			}
 			b := move(a, "https://b.example")
+			if got, err := b.Machines().Key(id); got != key.Public() || !b.Machines().ExpectsProofs() {
+				t.Errorf("unsigned results are accepted at the new URL: the signing key is %q, %v", got, err)
+			}
 			if got := b.BatchDirs().Records.Files(); !slices.Equal(got, []string{"first"}) {
 				t.Errorf("the records are %q", got)
 			}
@@ -52,6 +60,12 @@ func TestStateIsKeptAfterPlaneMoves(t *testing.T) {
 			}
 			if got := move(b, "https://a.example").BatchDirs().Records.Files(); !slices.Equal(got, []string{"first", "second"}) {
 				t.Errorf("after the plane has moved back, the records are %q", got)
+			}
+			if err := errors.Join(os.WriteFile(b.file(teamChainedFile), nil, 0o600), os.Remove(b.file(keyDir, id))); err != nil {
+				t.Fatal(err)
+			}
+			if again := move(nil, "https://b.example"); Exists(again.file(keyDir, id)) {
+				t.Error("another login restored a signing key that the team had replaced")
 			}
 		})
 	}
@@ -73,25 +87,5 @@ func TestOnlyUnusedAdmissionsFollowPlane(t *testing.T) { // R7
 		if got := copied.Secret.Reveal() + " " + copied.Key.Reveal(); err != nil || got != want {
 			t.Errorf("encryption key %q: got %q, %v; want %q", audienceKey, got, err, want)
 		}
-	}
-}
-
-func TestSigningKeysFollowPlaneWithoutEncryptionKeys(t *testing.T) {
-	from, to := &Plane{dir: t.TempDir()}, &Plane{dir: t.TempDir()}
-	id := wire.NewMachineID()
-	key, _ := machinekey.Derive(secret.Of("seed"), "one")
-	err := errors.Join(
-		from.Machines().writeMachineKey(id, KeyRecord{Key: key.Public()}),
-		from.Machines().ExpectProofs(),
-		to.Machines().copyAudienceKeys(from),
-	)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if got, err := to.Machines().Key(id); err != nil || got != key.Public() {
-		t.Errorf("got signing key %q, %v; want %q", got, err, key.Public())
-	}
-	if !to.Machines().ExpectsProofs() {
-		t.Error("unsigned results are accepted at the new URL")
 	}
 }

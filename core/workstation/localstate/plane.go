@@ -147,6 +147,9 @@ func (p *Plane) copyFromOtherURLs(ctx context.Context, first bool) {
 			p.Membership().copyTeam(other)
 		}
 		p.Machines().copyAudienceKeys(other)
+		if first || !Exists(p.file(teamChainedFile)) { // a team's newer key deletes the local one, which must not reappear
+			p.Machines().copyMachineKeys(other)
+		}
 		p.BatchDirs().copyFrom(other.BatchDirs())
 		if !first {
 			continue
@@ -281,6 +284,9 @@ func (p *Plane) Follow(ctx context.Context, d Dirs, url string) error {
 	}
 	if err := n.Machines().copyAudienceKeys(p); err != nil {
 		return fmt.Errorf("cannot copy the stored encryption keys for the plane's new URL: %w", err)
+	}
+	if err := n.Machines().copyMachineKeys(p); err != nil {
+		return fmt.Errorf("cannot copy the stored signing keys for the plane's new URL: %w", err)
 	}
 	if err := n.Membership().copyTeam(p); err != nil {
 		return fmt.Errorf("cannot copy the team setting for the plane's new URL: %w", err)
