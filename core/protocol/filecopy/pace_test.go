@@ -206,6 +206,20 @@ func TestYieldingCopyKeepsMoving(t *testing.T) {
 	}
 }
 
+func TestLongLinkIsRememberedAcrossPausesAndLanes(t *testing.T) {
+	const trip = 200 * time.Millisecond
+	var first, added window
+	first.resize(1<<20, trip)
+	first.resize(100, trip)
+	added.inherit(&first)
+	added.resize(100, 2*maxDrain) // behind the first lane's queue
+	for name, w := range map[string]window{"after a pause": first, "added lane": added} {
+		if !w.isLong() || w.base != trip {
+			t.Errorf("%s: got %+v, want a long link with a base of %v", name, w, trip)
+		}
+	}
+}
+
 func FuzzConfirmation(f *testing.F) {
 	for _, seed := range [][]byte{nil, u64(nil, 50), u64(nil, 100), u64(nil, 101), u64(nil, 1<<63), make([]byte, 9)} {
 		f.Add(seed)

@@ -1,12 +1,16 @@
 package filecopy
 
-import "time"
+import (
+	"cmp"
+	"time"
+)
 
 const (
 	// queueTarget is how much delay a yielding copy may add to its connection.
 	queueTarget = 150 * time.Millisecond
 	// A link is long if its round trip exceeds longTrip, or if it holds longBytes in transit. There, jitter and TCP's own pacing
 	// look like a queue, and each drain leaves the link idle for long. So the copy may add a round trip more, and drains less often.
+	// A copy that starts behind another's queue may take the link for long until its next drain.
 	longTrip       = 350 * time.Millisecond
 	longBytes      = 96 << 10
 	longDrainEvery = 3 * drainEvery
@@ -33,7 +37,7 @@ const (
 type window struct {
 	size            int64
 	hasQueued       bool
-	isLong          bool // see longTrip
+	peakRate        float64 // the most bytes per second that a round trip has delivered in this period
 	sent, confirmed int64
 	writes          []timedWrite  // the unconfirmed ones
 	period          time.Time     // the start of the interval between drains to which `base` belongs
@@ -57,7 +61,7 @@ func (w *window) inherit(first *window) {
 	w.period = first.period
 	w.base = first.base
 	w.distance = first.distance
-	w.isLong = first.isLong
+	w.peakRate = first.peakRate
 }
 
 // reserve returns how many of `want` bytes may be sent now, and counts them as sent.
@@ -71,6 +75,7 @@ func (w *window) reserve(want int, now time.Time) int {
 		w.drainedAt = now
 		w.refillTime = w.base
 		w.base = 0
+		w.peakRate = 0
 	}
 	if inFlight >= w.limit(now) || len(w.writes) >= maxUnconfirmed {
 		return 0
@@ -82,7 +87,7 @@ func (w *window) reserve(want int, now time.Time) int {
 }
 
 func (w *window) isDrainDue(period time.Time) bool {
-	if w.isLong {
+	if w.isLong() {
 		return !period.Truncate(longDrainEvery).Equal(w.period.Truncate(longDrainEvery))
 	}
 	return !period.Equal(w.period)
@@ -123,9 +128,10 @@ func (w *window) resize(inFlight int64, took time.Duration) {
 	if w.hasQueued {
 		growth = laterGrowth
 	}
-	w.measureDistance(inFlight, took)
+	w.distance = min(cmp.Or(w.distance, took), took)
+	w.peakRate = max(w.peakRate, float64(inFlight)/took.Seconds())
 	target := queueTarget
-	if w.isLong {
+	if w.isLong() {
 		target += w.distance
 	}
 	fitting := int64(float64(inFlight) * min(float64(w.base+target)/float64(took), float64(growth)))
@@ -141,11 +147,7 @@ func (w *window) resize(inFlight int64, took time.Duration) {
 	w.hasQueued = true
 }
 
-// measureDistance updates `distance` and isLong. A round trip above maxDrain means a full queue rather than a long link.
-func (w *window) measureDistance(inFlight int64, took time.Duration) {
-	if w.distance == 0 || took < w.distance {
-		w.distance = took
-	}
-	inTransit := float64(inFlight) * float64(w.distance) / float64(took)
-	w.isLong = w.distance < maxDrain && (w.distance > longTrip || inTransit >= longBytes)
+// isLong is explained at longTrip. A round trip above maxDrain means a full queue rather than a long link.
+func (w *window) isLong() bool {
+	return w.distance < maxDrain && (w.distance > longTrip || w.peakRate*w.distance.Seconds() >= longBytes)
 }
