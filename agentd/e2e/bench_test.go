@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"fleet.example/fleet/contrib/test/fakeplane"
+	"fleet.example/fleet/contrib/test/tier"
 	"fleet.example/fleet/core/client/agentclient"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
@@ -64,6 +65,7 @@ const maxIdleRSS = 18 << 10
 // The memory of two starts differs by up to 300 KiB, with the number of threads and the moment of the last garbage
 // collection. The least of several starts shows what the program needs.
 func TestIdleAgentNeedsLittleMemory(t *testing.T) {
+	tier.NotWithRace(t, "the usual memory use")
 	const starts = 5
 	for range starts {
 		m, p, _ := installed(t)
@@ -80,6 +82,7 @@ func TestIdleAgentNeedsLittleMemory(t *testing.T) {
 }
 
 func TestBinariesAreSmall(t *testing.T) {
+	tier.NotWithRace(t, "the usual sizes")
 	t.Parallel()
 	for name, limit := range map[string]int64{"agentd": 14 << 20, "agentd-shim": 4 << 20} {
 		st, err := os.Stat(filepath.Join(bin, name))

@@ -86,6 +86,9 @@ func newMachine(t testing.TB) *machine {
 		t.Fatal(err)
 	}
 	m.env = []string{"HOME=" + home, "PATH=" + os.Getenv("PATH")}
+	if options := os.Getenv("GORACE"); options != "" {
+		m.env = append(m.env, "GORACE="+options)
+	}
 	if err := os.WriteFile(m.data+"/installation", []byte(strings.Repeat("ab", 16)+"\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}

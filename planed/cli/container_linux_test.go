@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"fleet.example/fleet/contrib/test/programs"
+	"fleet.example/fleet/contrib/test/tier"
 )
 
 // pod imitates a container of contrib/container/Containerfile in Kubernetes. The process has its own namespaces for
@@ -76,6 +77,7 @@ func (p *pod) run(args ...string) {
 }
 
 func TestPlaneRunsUnderConditionsOfPod(t *testing.T) {
+	tier.NotWithRace(t, "static linking")
 	t.Parallel()
 	p := newPod(t)
 	token := filepath.Join(p.root, "secrets/..data/gate")

@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"fleet.example/fleet/contrib/test/lab"
+	"fleet.example/fleet/contrib/test/tier"
 	"fleet.example/fleet/core/protocol/wire"
 )
 
@@ -24,6 +25,7 @@ func (w *world) prints(want string, args ...string) {
 }
 
 func TestSessionHasWhatLoginHas(t *testing.T) { // R34
+	tier.NotWithRace(t, "a small address space")
 	t.Parallel()
 	w := newWorld(t)
 	h := w.host(lab.HostSpec{})

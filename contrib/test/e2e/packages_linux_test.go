@@ -210,6 +210,7 @@ PATH=$1/bin:$PATH ../../pack/archive.sh 1 "$1/x" "$1"; tar --numeric-owner -tvf 
 }
 
 func TestPackagesInstallUpgradeAndRemove(t *testing.T) {
+	tier.NotWithRace(t, "cross-compiling")
 	t.Parallel()
 	s := newStation(t)
 	artifacts := s.make("packages", "COMPRESSION=none", "CLI_PLATFORMS=darwin-arm64", "DIST="+s.h.Root()+"/root/dist")

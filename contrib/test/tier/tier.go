@@ -7,7 +7,10 @@ package tier
 import (
 	"os"
 	"runtime"
+	"strings"
 	"testing"
+
+	"fleet.example/fleet/contrib/test/instrument"
 )
 
 // Reason is the message with which Slow skips a test.
@@ -35,5 +38,13 @@ func BeforeRelease(t testing.TB) {
 	t.Helper()
 	if os.Getenv("FLEET_RELEASES") != "all" {
 		t.Skip("left to make test-releases")
+	}
+}
+
+// NotWithRace skips a test under RACE=programs, whose programs are large, slow and dynamically linked.
+func NotWithRace(t testing.TB, need string) {
+	t.Helper()
+	if strings.HasPrefix(os.Getenv(instrument.Variable), "-race") {
+		t.Skip("the race detector rules out " + need)
 	}
 }
