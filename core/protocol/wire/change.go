@@ -69,7 +69,7 @@ func ParseChangeSignature(text string) (ChangeSignature, error) {
 		return ChangeSignature{}, errChangeSignature
 	}
 	raw, err := base64.RawURLEncoding.Strict().DecodeString(signature)
-	if err != nil || len(raw) == 0 {
+	if err != nil || len(raw) == 0 || strings.ContainsAny(signature, "\r\n") { // even strict decoding skips line breaks
 		return ChangeSignature{}, errChangeSignature
 	}
 	return ChangeSignature{Nonce: nonce, Signature: raw}, nil

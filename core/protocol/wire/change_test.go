@@ -25,6 +25,7 @@ func TestTransferIsSignedWithoutTheMachine(t *testing.T) {
 func FuzzParseChangeSignature(f *testing.F) {
 	f.Add("nonce c2ln")
 	f.Add("nonce  c2ln")
+	f.Add("nonce \nc2ln")
 	f.Add(" ")
 	f.Add("nonce " + strings.Repeat("A", maxChangeSignature))
 	f.Fuzz(func(t *testing.T, text string) {
