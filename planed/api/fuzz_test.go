@@ -14,9 +14,8 @@ func FuzzCheck(f *testing.F) {
 	f.Add("instance=a; seq=1; mark=b; clock=2026-01-02T03:04:05Z", `{"name":"box","lifecycle":{"state":"running"},"readiness":{"blockers":[{"code":"x"}]}}`)
 	f.Add("instance=a; seq=18446744073709551615", `{"readiness":null,"echo":{"logs":"2026-01-02T03:04:05Z"}}`)
 	f.Add(";;=", "[")
-	w := newWorld(f, machine.Policy{Interval: 30 * time.Second})
 	f.Fuzz(func(t *testing.T, mark, body string) {
-		w.t = t
+		w := newWorld(t, machine.Policy{Interval: 30 * time.Second}) // a shared plane would soon limit the machine's rate
 		if strings.ContainsAny(mark, "\r\n\x00") {
 			return
 		}
