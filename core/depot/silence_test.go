@@ -50,7 +50,13 @@ func (p pipes) dial(context.Context, string, string) (net.Conn, error) {
 func clientOf(t *testing.T, handler http.HandlerFunc) *Client {
 	open, cancel := context.WithCancel(context.Background())
 	network := pipes{make(chan net.Conn), open.Done(), cancel}
-	server := &httptest.Server{Listener: network, Config: &http.Server{Handler: handler}}
+	serve := func(w http.ResponseWriter, r *http.Request) {
+		handler(w, r)
+		if r.Context().Err() != nil { // otherwise net/http sends 200, which the departing client may still read
+			panic(http.ErrAbortHandler)
+		}
+	}
+	server := &httptest.Server{Listener: network, Config: &http.Server{Handler: http.HandlerFunc(serve)}}
 	server.StartTLS()
 	client := newClient("https://depot", PinOf(server.Certificate()), Route{}, network.dial)
 	t.Cleanup(func() {
