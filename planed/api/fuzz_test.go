@@ -19,6 +19,9 @@ func FuzzCheck(f *testing.F) {
 		if strings.ContainsAny(mark, "\r\n\x00") {
 			return
 		}
+		if rec := w.check(w.id, w.key, "instance=a; seq=1; mark=b; clock=2026-01-02T03:04:05Z", `{"name":"box"}`); rec.Code != http.StatusOK {
+			t.Fatalf("first check-in: %d %s", rec.Code, rec.Body)
+		}
 		rec := w.check(w.id, w.key, mark, body)
 		switch rec.Code {
 		case http.StatusOK, http.StatusBadRequest, http.StatusRequestEntityTooLarge:
