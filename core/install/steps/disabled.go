@@ -26,13 +26,13 @@ func (inst *Installation) refuseDisabled(ctx context.Context) error {
 	}
 	refusal := fault.New(fault.Refused, "stopped", "the agent's service is stopped and disabled, so nothing was changed")
 	if !osservice.AlwaysSupportsBoot(inst.Record.Manager) { // other managers may be unable to start a disabled service
-		return refusal.WithHint("to enable it, run fleet install again with its SSH address")
+		return refusal.WithHint("to enable it, run fleet install again with the machine's SSH address")
 	}
 	start := inst.AgentdCommand("start")
 	if inst.Machine != "" {
 		start = "fleet start " + inst.Machine
 	}
-	return refusal.WithHint("to enable it, run fleet install again with its SSH address; to start it until the next reboot, run: %s", start)
+	return refusal.WithHint("to enable it, run fleet install again with the machine's SSH address; to start it until the next reboot, run: %s", start)
 }
 
 // maskedFile returns the service file that was replaced with a link to /dev/null, or "". systemd's status is of no use

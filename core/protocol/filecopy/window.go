@@ -9,8 +9,8 @@ const (
 	// queueTarget is how much delay a yielding copy may add to its connection.
 	queueTarget = 150 * time.Millisecond
 	// A link is long if its round trip exceeds longTrip, or if it holds longBytes in transit. There, jitter and TCP's own pacing
-	// look like a queue, and each drain leaves the link idle for long. So the copy may add a round trip more, and drains less often.
-	// A copy that starts behind another's queue may take the link for long until its next drain.
+	// look like a queue, and each drain wastes more time. The copy therefore queues an extra round trip, and drains less often.
+	// A copy that starts behind another's queue may mistake the link for a long one until its next drain.
 	longTrip       = 350 * time.Millisecond
 	longBytes      = 96 << 10
 	longDrainEvery = 3 * drainEvery

@@ -94,7 +94,7 @@ func settlingSteps(r *history.Release, a Ambiguity) (steps []remedy.Step) {
 		}
 	}
 	if len(steps) < 2 {
-		steps = append(steps, remedy.Fix(fmt.Sprintf("to choose its machines again, publish a new version of %s for all of them that names or excludes %s", r.Name, c.Name)))
+		steps = append(steps, remedy.Fix(fmt.Sprintf("to choose again, publish a new version of %s to all its machines, naming or excluding %s", r.Name, c.Name)))
 	}
 	return steps
 }
