@@ -147,10 +147,10 @@ ifeq ($(RACE),programs)
 test-all:
 	contrib/test/instrument/run.sh race
 else
-# The packages that wait longest start first. The host tests finish last, and five at a time would leave two cores partly idle.
+# The packages that wait longest start first.
 test-all: artifact-$(NATIVE) ## install the test tools, and run the fast and the integration suite
 	contrib/setup.sh test
-	$(GOTEST) $(INTEGRATION) -parallel 8 $(TESTFLAGS) ./contrib/test/e2e ./contrib/test/year ./contrib/test/moving ./agentd/e2e $(or $(PACKAGES),./...)
+	$(GOTEST) $(INTEGRATION) $(TESTFLAGS) ./contrib/test/e2e ./contrib/test/year ./contrib/test/moving ./agentd/e2e $(or $(PACKAGES),./...)
 endif
 
 cover: ## merge the coverage of both suites and of the real programs into .cache/cover; needs Linux
