@@ -245,10 +245,10 @@ func (s *signedMover) observe(ctx context.Context, r wire.MaterialRotation) {
 		trouble := ""
 		if !s.isConfirmed(r.ToValue) {
 			trouble = "you have not confirmed that URL; if it belongs to your plane, run fleet rotate url --to " + command.Quote(r.ToValue)
-		} else if err := s.reach(ctx, r.ToValue); err != nil {
+		} else if err := s.reach(ctx, r.ToValue); err != nil && ctx.Err() == nil {
 			trouble = err.Error()
 		}
-		if trouble != "" && trouble != s.trouble && ctx.Err() == nil {
+		if trouble != "" && trouble != s.trouble {
 			s.call.Notef("the rotation is waiting until this workstation can reach the plane at %s: %s", r.ToValue, trouble)
 		}
 		s.trouble = trouble

@@ -68,11 +68,13 @@ func TestFleetUsesOnlyNamedURL(t *testing.T) { // R26
 		}
 		return r
 	}
-	_, errOut, exit := p.Run("rotate", "url", "--resume", "--timeout", "10ms")
-	if exit != 8 || asked.Load() != 0 || !strings.Contains(errOut, "fleet rotate url --to "+other.URL) {
-		t.Errorf("rotate url --resume --timeout: got exit %v, %v, stderr %q; want exit 8, no request to the other URL and a hint with --to", exit, asked.Load(), errOut)
+	for _, timeout := range []string{"1ns", "1s"} { // only the second leaves time for a request
+		_, errOut, exit := p.Run("rotate", "url", "--resume", "--timeout", timeout)
+		if exit != 8 || asked.Load() != 0 || !strings.Contains(errOut, "fleet rotate url --to "+other.URL) {
+			t.Errorf("rotate url --resume --timeout %s: got exit %v, %v, stderr %q; want exit 8, no request to the other URL and a hint with --to", timeout, exit, asked.Load(), errOut)
+		}
 	}
-	_, errOut, exit = p.Run("rotate", "url", "--resume", "--leave", "web-1")
+	_, errOut, exit := p.Run("rotate", "url", "--resume", "--leave", "web-1")
 	if url := p.State().URL(); exit != 0 || url != p.URL || !strings.Contains(errOut, "fleet login "+other.URL) {
 		t.Errorf("rotate url --resume --leave: got exit %v, url %v, stderr %q; want exit 0, an unchanged URL and a hint to log in", exit, url, errOut)
 	}
