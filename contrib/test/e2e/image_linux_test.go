@@ -69,13 +69,13 @@ func (w imageWorld) logs(args ...string) string {
 	return r.err + r.out
 }
 
-// approves runs fleet approve for copies that are on, and returns all that it has printed when they are present.
+// approves runs fleet approve for copies that are on, and returns all that it has printed once they have joined.
 func (w imageWorld) approves(args ...string) string {
 	w.t.Helper()
 	began := time.Now()
 	said := w.logs(append([]string{"approve", "--yes"}, args...)...)
 	if w.gaveUpOnCopy(said, began) {
-		w.must("fleet", "wait", "--all", "--for", "present", "--timeout", longTimeout)
+		w.must("fleet", "wait", "--all", "--for", "ready", "--timeout", longTimeout)
 	}
 	return said
 }

@@ -103,7 +103,7 @@ func TestDevicesGuideWorks(t *testing.T) {
 	})
 	began := time.Now()
 	if r.gaveUpOnCopy(r.types("devices", "Approve the kiosks"), began) {
-		r.typesOn(r.laptop, "dana", "fleet wait --all --for present --timeout "+longTimeout)
+		r.typesOn(r.laptop, "dana", "fleet wait --all --for ready --timeout "+longTimeout)
 	}
 	r.types("devices", "Deploy a release", "3 ok")
 	r.types("devices", "Give CI a key")
