@@ -249,7 +249,11 @@ func TestLoginIsRetriedWhenServerIsBusy(t *testing.T) {
 		return nil
 	}
 	first := hold()
-	time.AfterFunc(400*time.Millisecond, func() { first.Close() })
+	o.params.Notef = func(format string, args ...any) {
+		if strings.Contains(fmt.Sprintf(format, args...), "trying again") {
+			first.Close()
+		}
+	}
 	o.dial(t).Close()
 
 	second := hold()

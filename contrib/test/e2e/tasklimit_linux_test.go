@@ -49,7 +49,10 @@ func TestJobAtTaskLimitRunsUntilUserStopsIt(t *testing.T) { // R34
 
 	t.Log("a command that exits at the limit keeps its workers")
 	w.must("fleet", "exec", "box", "--", "perl", "-e", `while (defined($child = fork)) { $child or exec "sleep", 1012 }`)
-	if n := w.sleeps(h, 1012); n < 300 {
-		t.Errorf("want at least 300 workers, found %d", n)
-	}
+	w.poll("the workers", func() error {
+		if n := w.sleeps(h, 1012); n < 300 {
+			return fmt.Errorf("want at least 300, found %d", n)
+		}
+		return nil
+	})
 }

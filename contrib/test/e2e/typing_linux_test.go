@@ -71,7 +71,7 @@ func (b devBox) copiesBesideShell() {
 	b.sh(b.h, "dana", fmt.Sprint("head /dev/urandom >~/results -c ", size))
 	window := b.typing("shell", "box")
 	window.answers("echo $((6*7))=", "42=")
-	b.ssh.SetProfile(wan.Profile{DownBytes: 250_000})
+	b.ssh.SetProfile(wan.Profile{DownBytes: 100_000})
 	defer b.ssh.SetProfile(wan.Profile{})
 	start := b.ssh.Forwarded(wan.Down)
 	download := b.typing("cp", "box:results", b.dir+"/results")

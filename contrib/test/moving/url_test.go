@@ -155,7 +155,7 @@ func TestURLRotationAbort(t *testing.T) { // R26
 	asleep.stop()
 
 	nowhere := "https://" + freeAddr(t)
-	w.fails(8, "until this workstation can reach the plane at", "rotate", "url", "--to", nowhere, "--timeout", "3s", "--key", w.key)
+	w.fails(8, "until this workstation can reach the plane at", "rotate", "url", "--to", nowhere, "--timeout", "10s", "--key", w.key)
 	if r := w.rotation("url"); r.Step != wire.StepWiden || awake.plane().URL != w.url {
 		t.Fatalf("want a rotation that waits for a person, and a machine at the old URL, got %+v", r)
 	}

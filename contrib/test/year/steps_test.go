@@ -45,11 +45,12 @@ func (w *world) typeSteps(p *person, kind, last string) {
 func TestStepsRenewTokenAndKey(t *testing.T) {
 	playStory(t, func(w *world, dana, _ *person) {
 		w.mustf(dana, "fleet token add report --scope read --expires 40d --out report.token")
+		now := time.Now()
 		for _, days := range []int{40, 400} {
-			until := time.Now().AddDate(0, 0, days).Format(time.DateOnly)
+			until := now.AddDate(0, 0, days).Format(time.DateOnly)
 			w.mustf(dana, "fleet team add boss --view --key %s --until %s", w.keyFileOf(dana, w.newPerson("boss", member)), until)
 		}
-		later := time.Now().AddDate(0, 0, 400).Format(time.DateOnly)
+		later := now.AddDate(0, 0, 400).Format(time.DateOnly)
 		w.passDays(35)
 		w.typeSteps(dana, "expiring", "token rm")
 		w.typeSteps(dana, "key_ends", "team add")
