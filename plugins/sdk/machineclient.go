@@ -106,10 +106,14 @@ func (h transportHostClient) Progress(ctx context.Context, message string) {
 	_, _ = h.c.Progress(ctx, &transportv1.ProgressRequest{Message: message})
 }
 
+// outputTimeout is the time limit for passing one piece of output to the host. It allows for a busy workstation,
+// because a lost piece can be a login URL that the connection waits for.
+const outputTimeout = 10 * time.Second
+
 func (h transportHostClient) Output(ctx context.Context, data []byte) {
 	for len(data) > 0 {
 		n := min(len(data), maxOutput)
-		callCtx, cancel := context.WithTimeout(ctx, time.Second)
+		callCtx, cancel := context.WithTimeout(ctx, outputTimeout)
 		_, _ = h.c.Output(callCtx, &transportv1.OutputRequest{Data: data[:n]})
 		cancel()
 		data = data[n:]
