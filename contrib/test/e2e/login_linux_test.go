@@ -107,6 +107,12 @@ echo salaries >/etc/payroll; chgrp payroll /etc/payroll; chmod 640 /etc/payroll;
 	w.prints("dana payroll", "exec", "system", "--", "sh", "-c", "touch go; id -Gn")
 	w.prints("survived", "attach", "system", session)
 
+	t.Log("a command waits for a restart that another client triggered")
+	w.sh(h, "dana", `set -e; pid() { systemctl show -P MainPID fleet-agent@dana; }; old=$(pid)
+sudo gpasswd -M '' payroll; `+systemData+`/current/agentd token >/dev/null || true
+while [ "$(pid)" = "$old" ]; do sleep 0.1; done`)
+	w.prints("dana", "exec", "system", "--", "id", "-Gn")
+
 	var remedy string
 	blocked := func(want bool) func() error {
 		return func() error {
