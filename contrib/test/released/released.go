@@ -33,6 +33,7 @@ var All = []Release{
 	{Commit: "be18c53534eef2fbd395512ee6fd41f55fb147bd", Version: "0.1.0-2398-gbe18c535"},
 	{Commit: "4ec64fa6cede404c89e7c433f57d65c34d7380dd", Version: "0.1.0-2562-g4ec64fa6"},
 	{Commit: "67bbeeeb12c6f1ba1b540d63d7cd8cfd0a6e23cf", Version: "0.1.0-2740-g67bbeeeb"},
+	{Commit: "86920207332713fbe10bad874e2d624d43a08a12", Version: "0.1.0-2906-g869202073"},
 }
 
 var (
@@ -54,6 +55,8 @@ var (
 	Eighth = All[7]
 	// Ninth adds receipts, plane facts, findings and service backups.
 	Ninth = All[8]
+	// Tenth adds former releases and depot ports.
+	Tenth = All[9]
 	// Latest is the release from which most people upgrade.
 	Latest = All[len(All)-1]
 )
