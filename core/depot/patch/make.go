@@ -45,13 +45,8 @@ func Make(ctx context.Context, patch io.Writer, base, target *io.SectionReader) 
 		return err
 	}
 	for _, e := range entries {
-		for at := int64(0); at < e.Length; at += maxNew {
-			if err := ctx.Err(); err != nil {
-				return err
-			}
-			if err := m.add(byPath[e.path], e.span, at); err != nil {
-				return err
-			}
+		if err := m.addEntry(ctx, byPath[e.path], e.span); err != nil {
+			return err
 		}
 	}
 	return m.writePiece()
@@ -93,6 +88,10 @@ func (s span) part(from, to int64) span {
 	return span{s.Offset + from, min(to, s.Length) - from}
 }
 
+func (s span) in(archive io.ReaderAt) *io.SectionReader {
+	return io.NewSectionReader(archive, s.Offset, s.Length)
+}
+
 // maker collects one piece at a time.
 type maker struct {
 	patch        io.Writer
@@ -107,14 +106,34 @@ type maker struct {
 	before, after, dictionary []byte // buffers
 }
 
-// add describes up to maxNew bytes of an entry, from a position on. "old" is empty if the base lacks the path.
-func (m *maker) add(old, current span, at int64) error {
-	opposite := old.part(at, at+maxNew)
+// addEntry describes one entry of the target. "old" is empty if the base does not contain its path.
+func (m *maker) addEntry(ctx context.Context, old, current span) error {
+	stretches, err := align(ctx, old.in(m.base), current.in(m.target))
+	if err != nil {
+		return err
+	}
+
+	for _, s := range stretches {
+		for at := s.from; at < s.to; at += maxNew {
+			if err := ctx.Err(); err != nil {
+				return err
+			}
+			if err := m.add(old, current.part(at, min(at+maxNew, s.to)), at+s.shift); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// add describes up to maxNew bytes of the target, by comparing them with the old entry from position "at".
+func (m *maker) add(old, part span, at int64) error {
+	opposite := old.part(at, at+part.Length)
 	before, err := readSpan(m.before, m.base, opposite)
 	if err != nil {
 		return err
 	}
-	after, err := readSpan(m.after, m.target, current.part(at, at+maxNew))
+	after, err := readSpan(m.after, m.target, part)
 	if err != nil {
 		return err
 	}
@@ -138,7 +157,7 @@ func (m *maker) add(old, current span, at int64) error {
 }
 
 func readSpan(buffer []byte, archive io.ReaderAt, s span) ([]byte, error) {
-	_, err := io.ReadFull(io.NewSectionReader(archive, s.Offset, s.Length), buffer[:s.Length])
+	_, err := io.ReadFull(s.in(archive), buffer[:s.Length])
 	return buffer[:s.Length], err
 }
 

@@ -8,7 +8,7 @@
 //
 // Each step adds a range of the base to the result, or the next new bytes. The frame has the new bytes of all steps,
 // compressed with Zstandard (RFC 8878). Its raw dictionary consists of the windows, which are the ranges of the base around
-// the same positions in the files with the same paths, or in their likely predecessors.
+// the corresponding positions (see align.go) in the files with the same paths, or in their likely predecessors.
 //
 // # Invariants
 //

@@ -83,6 +83,31 @@ func TestPatchHasOnlyWhatHasChanged(t *testing.T) {
 	}
 }
 
+func TestPatchFollowsMovedContent(t *testing.T) {
+	const mib, overhead = 1 << 20, 100_000
+	old, added := random(1, 7*mib), random(2, 3*mib+1)
+	base := files{"app": old}.archive()
+
+	for _, c := range []struct {
+		name     string
+		content  []byte
+		newBytes int
+	}{
+		{"insertion near the start", slices.Concat(old[:999], added, old[999:]), len(added)},
+		{"insertion and edits", slices.Concat(added, withChangedBlocks(old)), len(added) + len(old)/100},
+		{"deletion", slices.Concat(old[:999], old[5*mib:]), 0},
+		{"swapped halves", slices.Concat(old[3*mib:], old[:3*mib]), 0},
+		{"short excerpt from far away", slices.Concat(old[6*mib:][:minMoved/2], old[:mib]), minMoved / 2},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			size := len(roundTrip(t, base, files{"app": c.content}.archive()))
+			if want := c.newBytes + overhead; size > want {
+				t.Errorf("got a patch of %d bytes, want at most %d", size, want)
+			}
+		})
+	}
+}
+
 func TestManyChangedFilesFitIntoPieces(t *testing.T) {
 	base, target := files{}, files{}
 	for i := range maxSpans + 100 {

@@ -197,7 +197,7 @@ func (s *sender) noteNoPatch(ready *prepared, base string, size int64, cause err
 	}
 	why := "cannot make a patch: " + cause.Error()
 	if errors.Is(cause, patch.ErrTooDifferent) {
-		why = cause.Error() + "; patches only work on uncompressed files"
+		why = cause.Error() + "; either most of the content is new, or the files are compressed"
 	}
 	note := s.client.Progress.Notef
 	if ready.Version.Rollback { // most machines still have the files of their previous version

@@ -1,0 +1,108 @@
+package patch
+
+import (
+	"bufio"
+	"context"
+	"hash/maphash"
+	"io"
+)
+
+// A window reaches only `margin` bytes to each side, so Make must follow content that has moved further within its file.
+// It cuts both versions into chunks at points that depend only on the content, and looks up where each chunk used to be.
+// A wrong guess makes the patch larger, but never incorrect.
+
+const (
+	minChunk = 2 << 10
+	maxChunk = 64 << 10
+	// cutBits makes a chunk end about 4 KiB after minChunk.
+	cutBits = 12
+	// minMoved is how many bytes must have moved together before the window follows them.
+	minMoved = 256 << 10
+	// repeated is the position of a chunk that occurs more than once, and so cannot show where content came from.
+	repeated = -1
+)
+
+// stretch is a range of a file whose content was about `shift` bytes later in the file's old version.
+type stretch struct{ from, to, shift int64 }
+
+func (s stretch) reaches(shift int64) bool { return max(shift-s.shift, s.shift-shift) <= margin/2 }
+
+// align divides the current version of a file into stretches.
+func align(ctx context.Context, old, current *io.SectionReader) ([]stretch, error) {
+	stretches := []stretch{{to: current.Size()}}
+	if min(old.Size(), current.Size()) < minMoved {
+		return stretches, nil
+	}
+
+	seed := maphash.MakeSeed()
+	positions := map[uint64]int64{}
+	err := eachChunk(ctx, old, func(at int64, chunk []byte) {
+		key := maphash.Bytes(seed, chunk)
+		if _, seen := positions[key]; seen {
+			at = repeated
+		}
+		positions[key] = at
+	})
+	if err != nil {
+		return nil, err
+	}
+
+	var candidate stretch
+	moved := 0 // bytes that support the candidate
+	err = eachChunk(ctx, current, func(at int64, chunk []byte) {
+		was, found := positions[maphash.Bytes(seed, chunk)]
+		if !found || was == repeated {
+			return
+		}
+
+		last := &stretches[len(stretches)-1]
+		switch shift := was - at; {
+		case last.reaches(shift):
+			moved = 0
+		case moved > 0 && candidate.reaches(shift):
+			moved += len(chunk)
+		default:
+			candidate = stretch{from: at, to: current.Size(), shift: shift}
+			moved = len(chunk)
+		}
+
+		if moved >= minMoved {
+			last.to = candidate.from
+			stretches = append(stretches, candidate)
+			moved = 0
+		}
+	})
+	return stretches, err
+}
+
+func eachChunk(ctx context.Context, file io.Reader, visit func(at int64, chunk []byte)) error {
+	reader := bufio.NewReaderSize(file, 4*maxChunk)
+	for at := int64(0); ctx.Err() == nil; {
+		data, err := reader.Peek(maxChunk)
+		if err != nil && err != io.EOF {
+			return err
+		}
+		if len(data) == 0 {
+			return nil
+		}
+
+		n := chunkLength(data)
+		visit(at, data[:n])
+		reader.Discard(n) // cannot fail after Peek
+		at += int64(n)
+	}
+	return ctx.Err()
+}
+
+// chunkLength returns the first point at which a rolling hash of the last 64 bytes starts with cutBits zeros.
+func chunkLength(data []byte) int {
+	const multiplier = 0x9e3779b97f4a7c16 // twice an odd number, so a byte leaves the hash after 64 steps
+	var hash uint64
+	for i := minChunk; i < len(data); i++ {
+		hash = (hash + uint64(data[i]) + 1) * multiplier
+		if hash>>(64-cutBits) == 0 {
+			return i + 1
+		}
+	}
+	return len(data)
+}
