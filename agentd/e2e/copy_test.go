@@ -161,6 +161,40 @@ func TestReconnectedCopyReplacesFilesWithSameSizeAndTime(t *testing.T) {
 	}
 }
 
+func TestOnlyUploadSkipsEqualContentWithAnotherTime(t *testing.T) {
+	t.Parallel()
+	m, _, _ := installed(t)
+	m.start()
+
+	for _, c := range []struct {
+		name, from, to string
+		wantSkipped    bool
+	}{
+		{"upload", "", "box:", true},
+		{"download", "box:", "", false},
+		{"between machines", "box:", "other:", false},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			src, dst := m.root+"/src", m.root+"/dst"
+			content, mtime := []byte("equal"), time.Unix(1, 0)
+			err := errors.Join(os.WriteFile(src, content, 0o600), os.WriteFile(dst, content, 0o600), os.Chtimes(src, mtime, mtime))
+			before, statErr := os.Stat(dst)
+			if err != nil || statErr != nil {
+				t.Fatal(err, statErr)
+			}
+
+			_, errOut, exit := m.fleet("", "cp", c.from+src, c.to+dst)
+			after, err := os.Stat(dst)
+			if exit != 0 || err != nil {
+				t.Fatalf("exit %d, %v: %s", exit, err, errOut)
+			}
+			if skipped := os.SameFile(before, after); skipped != c.wantSkipped || !after.ModTime().Equal(mtime) {
+				t.Errorf("got skipped %t and time %v, want %t and %v", skipped, after.ModTime(), c.wantSkipped, mtime)
+			}
+		})
+	}
+}
+
 func TestFileListNamesOwners(t *testing.T) {
 	t.Parallel()
 	m, _, _ := installed(t)

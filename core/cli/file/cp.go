@@ -7,12 +7,14 @@ import (
 	"path"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"fleet.example/fleet/core/client/agentclient"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/invocation/factory"
+	"fleet.example/fleet/core/protocol/filecopy"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/remote/fanout"
 	"fleet.example/fleet/core/remote/reach"
@@ -61,7 +63,8 @@ symbolic links as links. It reports and skips FIFOs, sockets and devices. Each f
 atomically, except with --in-place. For a growing log, fleet copies the content that existed at
 the start.
 
-fleet skips files that already have the same time and content, and compresses on slow links.
+An upload skips files that already have the same content. Other copies skip them only if the
+modification time matches too. fleet compresses on slow links.
 
 If the connection drops, fleet reconnects and continues. After an interruption or a failure, run
 the same command again to resume the copy in the same place, skipping what was already
@@ -123,6 +126,7 @@ type copyPlan struct {
 	sources []copyPlace
 	dst     copyPlace
 	marks   copyMarks
+	running atomic.Int32 // the number of transfers in progress
 }
 
 // toNamedDestination copies the sources to the one place that DST names.
@@ -294,7 +298,13 @@ func (cp *copier) emptySummary() *wire.Copy {
 
 // copyOne copies one source, and adds the result to the summary.
 func (cp *copier) copyOne(ctx context.Context, src, dst copyEnd, summary *wire.Copy) error {
+	running := cp.running.Add(1)
+	defer cp.running.Add(-1)
+
 	t := newTransfer(cp.call.Call, src, dst, cp.opts.recursive)
+	if src.isLocal() || dst.isLocal() { // between machines, the sender starts before the receiver's limit is known
+		t.lookahead = filecopy.Lookahead(int(running))
+	}
 	t.inPlace = cp.opts.inPlace
 	if cp.opts.quiet {
 		t.display.w = nil // as with scp -q

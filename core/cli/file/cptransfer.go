@@ -41,6 +41,7 @@ type transfer struct {
 	src, dst  copyEnd
 	recursive bool
 	inPlace   bool
+	lookahead int // see filecopy.Lookahead; 0 between two machines
 	display   *copyProgress
 	mark      copyMark
 	resumes   bool // an earlier command has left this copy unfinished
@@ -310,6 +311,7 @@ func (t *transfer) request(end copyEnd, op string, again bool) wire.TreeRequest 
 		From:      t.src.id,
 		Recursive: t.recursive,
 		Resume:    t.resumes || again,
+		Lookahead: t.lookahead,
 	}
 }
 

@@ -15,7 +15,7 @@ import (
 // Copy is one attempt to copy between this computer and a machine. Source is set if this
 // computer sends, and Destination if it receives. Run does not close them.
 type Copy struct {
-	// Request is the request to the agent. Run sets its Sum, Skip, Compress, Pace and Yield.
+	// Request is the request to the agent. Run sets its Sum, Skip, SkipAnyTime, Compress, Pace and Yield.
 	Request     wire.TreeRequest
 	Source      *filecopy.Source
 	Destination *filecopy.Destination
@@ -47,6 +47,7 @@ func (c Copy) Run(ctx context.Context, client *Client) (o CopyOutcome, err error
 	req := c.Request
 	req.Sum = wire.TreeSumXXH64
 	req.Skip = c.Source != nil || c.Destination.Exists() // for a new destination, hashes would only cost round trips
+	req.SkipAnyTime = c.Source != nil
 	req.Compress = c.Codec != nil
 	places := []CopyPlace{{client, req.ID}}
 	req.Pace = true
@@ -80,7 +81,7 @@ func (c Copy) Run(ctx context.Context, client *Client) (o CopyOutcome, err error
 	if c.Source != nil {
 		var s *filecopy.Sender
 		s = filecopy.NewSender(ctx, conn, c.Source, filecopy.SendOptions{Sum: sum, Trouble: c.Trouble, Progress: c.Progress,
-			Skip: a.Resumes || (a.Skips && a.Exists), Codec: c.Codec, Pacing: pacing,
+			Skip: a.Resumes || (a.Skips && a.Exists), Lookahead: a.Lookahead, Codec: c.Codec, Pacing: pacing,
 			WantsLanes: addLanes(func(lane net.Conn) error { return s.AddLane(lane) })})
 		o.Result, err = s.Run()
 		return o, err

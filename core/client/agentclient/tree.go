@@ -5,6 +5,7 @@ import (
 	"errors"
 	"net"
 	"net/http"
+	"strconv"
 
 	"fleet.example/fleet/core/client/compat"
 	"fleet.example/fleet/core/protocol/wire"
@@ -19,6 +20,7 @@ type TreeAnswer struct {
 	// Skips, Compresses and Paces mean that the agent accepted the request's Skip, Compress and Pace.
 	Skips, Compresses, Paces bool
 	Exists                   bool // a receiving agent's destination exists
+	Lookahead                int  // at most the request's; 0 from an older agent
 }
 
 // Tree opens a connection for a copy. ctx limits only the time to connect. Canceling it later does not
@@ -43,6 +45,9 @@ func (c *Client) Tree(ctx context.Context, req wire.TreeRequest) (net.Conn, Tree
 	a.Compresses = req.Compress && resp.Header.Get(wire.HeaderTreeCompress) == "1"
 	a.Paces = req.Pace && resp.Header.Get(wire.HeaderTreePace) == "1"
 	a.Exists = resp.Header.Get(wire.HeaderTreeExists) == "1"
+	if n, err := strconv.Atoi(resp.Header.Get(wire.HeaderTreeLookahead)); err == nil {
+		a.Lookahead = min(n, req.Lookahead)
+	}
 	return conn, a, nil
 }
 

@@ -57,6 +57,8 @@ type attempt struct {
 	sum            Sum
 	cut            int64 // the sender's connections break after this many bytes in total; 0: they do not break
 	inPlace        bool
+	anyTime        bool
+	lookahead      int
 	ignoresCase    bool   // the receiver is told that its file system ignores case
 	meanwhile      func() // see changingConn
 }
@@ -89,8 +91,8 @@ func (a attempt) run(t testing.TB) (o outcome) {
 	}
 	x, y := ends()
 	var mu sync.Mutex
-	s := NewSender(ctx, x, src, SendOptions{Sum: a.sum, Skip: a.again})
-	r := NewReceiver(ctx, y, dst, ReceiveOptions{Sum: a.sum, Recursive: !a.plain, Resume: a.again, InPlace: a.inPlace, Trouble: func(p Problem) {
+	s := NewSender(ctx, x, src, SendOptions{Sum: a.sum, Skip: a.again, Lookahead: a.lookahead})
+	r := NewReceiver(ctx, y, dst, ReceiveOptions{Sum: a.sum, Recursive: !a.plain, Resume: a.again, InPlace: a.inPlace, SkipAnyTime: a.anyTime, Trouble: func(p Problem) {
 		mu.Lock()
 		defer mu.Unlock()
 		o.problems = append(o.problems, p)

@@ -35,7 +35,7 @@
 //     what was there at the start (see live.go).
 //   - No entry replaces another entry of the same copy because the destination ignores case (see caseGuard).
 //   - Memory use does not depend on the size of the tree. The sender reads directories
-//     in pieces, and limits how far it reads ahead (aheadMost). The receiver limits
+//     in pieces, and limits how far it reads ahead (see lookahead.go). The receiver limits
 //     how many files and directories the sender can keep open.
 //
 // The package knows nothing about HTTP, tokens, machines or terminals.

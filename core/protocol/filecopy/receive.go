@@ -15,8 +15,8 @@ import (
 const (
 	// maxDirs limits how many directories the sender can keep open.
 	maxDirs = 4096
-	// maxFiles limits how many large files the sender can keep open.
-	maxFiles = 64
+	// maxFiles limits how many large files the sender can keep open. Sent files stay open while their blocks are on other lanes.
+	maxFiles = 4 * maxAnnounced
 	// ackEvery is the minimum time between two Ack frames.
 	ackEvery = 100 * time.Millisecond
 	// endTimeout is how long the connection stays open after a failure, so that the sender can read
@@ -32,6 +32,9 @@ type ReceiveOptions struct {
 	Resume bool
 	// Skip lets the sender ask for the hashes of existing files, and leave out those that match. Resume implies it.
 	Skip bool
+	// SkipAnyTime extends Skip to files whose modification time differs. The sender then learns the hash of any file whose name
+	// and size it can guess, so set it only if the sender may read the destination.
+	SkipAnyTime bool
 	// Codec enables compression. It must be set on both sides or on neither.
 	Codec NewCodec
 	// Pacing lets the copy yield to other commands. It must be set on both sides or on neither.
@@ -66,7 +69,7 @@ type Receiver struct {
 	batch   []smallJob      // small files that have not been given to a writer yet
 	work    chan []smallJob // small files for the writers
 	blocks  chan blockJob   // blocks from the main lane, for the writers
-	queries chan inQuery    // for the goroutine that hashes existing files
+	queries chan *inQuery   // for the goroutine that hashes existing files
 	frames  chan []byte     // free buffers for Block frames
 	written fileSystems     // the file systems to flush at the end
 	names   *caseGuard

@@ -6,6 +6,10 @@ import (
 	"crypto/sha256"
 	"errors"
 	"os"
+
+	"golang.org/x/sys/unix"
+
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 // A copy skips an existing file only after comparing hashes. Size and time are not enough: the source may have changed, and a
@@ -13,9 +17,10 @@ import (
 // answers in the same order. When a file's turn comes, the sender skips it if its own hash is the same.
 //
 // The receiver hashes a file only if its size and time are those in the query. A sender thus learns nothing about other files.
+// With ReceiveOptions.SkipAnyTime, the size is enough, and a skipped file gets the source's time, as a replaced one would.
 
 // maxQueries is how many queries can be unanswered. It covers the sender's queue, and one item at each of its ends.
-const maxQueries = (aheadMost + 2) * handful
+const maxQueries = (maxLookahead + 2) * handful
 
 // queryFrame is the payload of Query.
 type queryFrame struct {
@@ -71,6 +76,8 @@ func (s *Sender) awaitHash(q *outQuery) []byte {
 		return nil
 	}
 	if len(q.hash) == 0 {
+		s.awaiting.Store(true)
+		defer s.awaiting.Store(false)
 		s.main.flush()
 	}
 	select {
@@ -135,10 +142,10 @@ func (r *Receiver) query(p []byte) error {
 		return err
 	}
 	if r.queries == nil {
-		r.queries = make(chan inQuery, maxQueries)
+		r.queries = make(chan *inQuery, maxQueries)
 		r.wg.Go(func() {
 			for q := range r.queries {
-				if err := r.answer(q); err != nil {
+				if err := r.answer(*q); err != nil {
 					r.lost(err)
 				}
 			}
@@ -148,7 +155,7 @@ func (r *Receiver) query(p []byte) error {
 	q.parent.left++
 	r.pending++
 	r.mu.Unlock()
-	r.queries <- q
+	r.queries <- &q
 	return nil
 }
 
@@ -168,15 +175,19 @@ func (r *Receiver) answer(q inQuery) error {
 	return err
 }
 
-// hashExisting returns nil unless the file exists with the size and time in the query.
+// hashExisting returns nil unless the file exists and could be skipped.
 func (r *Receiver) hashExisting(q inQuery) []byte {
 	if q.parent.fd == nil || q.parent.fresh {
 		return nil
 	}
 	old, _ := replaceable(q.parent.fd, q.name) // writing the file reports the error
-	if old == nil || old.Size != q.size || mtimeOf(old) != q.mtime {
+	if old == nil || old.Size != q.size {
 		return nil
 	}
+	if mtimeOf(old) != q.mtime && !r.maySetTime(old) {
+		return nil
+	}
+
 	file, _, err := openRegularAt(q.parent.fd, q.name)
 	if err != nil {
 		return nil
@@ -201,8 +212,41 @@ func (r *Receiver) same(p []byte) error {
 			return r.fail(pathOf(q.parent, q.name), err)
 		}
 	}
+
+	if r.o.SkipAnyTime {
+		if err := r.updateTime(q); err != nil {
+			return r.fail(pathOf(q.parent, q.name), err)
+		}
+	}
+
 	r.countSkipped(q.size)
 	return r.ack()
+}
+
+// maySetTime reports whether a file with the right content needs only a new time, rather than a new copy.
+func (r *Receiver) maySetTime(old *unix.Stat_t) bool {
+	uid := os.Geteuid()
+	isOwner := uid == 0 || uid == int(old.Uid)
+	hasOtherLinks := old.Nlink > 1
+	comparesBlocks := r.o.InPlace && old.Size > MaxSmall // see openExisting
+	return r.o.SkipAnyTime && isOwner && !hasOtherLinks && !comparesBlocks
+}
+
+// updateTime gives a skipped file the source's time. It leaves a file alone that another program has since removed or resized.
+func (r *Receiver) updateTime(q inQuery) error {
+	old, _ := replaceable(q.parent.fd, q.name)
+	if old == nil || old.Size != q.size || mtimeOf(old) == q.mtime {
+		return nil
+	}
+	if !r.maySetTime(old) {
+		return wire.Refuse(wire.CodeChanged, "%s changed during the copy", pathOf(q.parent, q.name))
+	}
+
+	if err := setTimeAt(q.parent.fd, q.name, q.mtime); err != nil && !r.o.InPlace { // as in finishInPlace
+		return err
+	}
+	r.wrote(q.parent, q.name)
+	return nil
 }
 
 // countSkipped adds a file that was already there to the result.

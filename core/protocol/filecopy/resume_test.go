@@ -28,7 +28,7 @@ func TestResumedCopySendsOnlyFilesThatDiffer(t *testing.T) {
 	if err := os.Mkdir(dir+"/from", 0o700); err != nil {
 		t.Fatal(err)
 	}
-	const count, small, large = 2 * maxQueries, 1000, 1 << 20
+	const count, small, large = 2 * (minLookahead + 2) * handful, 1000, 1 << 20
 	for i := range count {
 		put(fmt.Sprint("/from/", i), "a", small)
 	}
@@ -49,6 +49,60 @@ func TestResumedCopySendsOnlyFilesThatDiffer(t *testing.T) {
 	}
 }
 
+func TestEqualContentWithAnotherTime(t *testing.T) {
+	oldTime, newTime := time.Unix(1, 0), time.Unix(2, 0)
+	for _, c := range []struct {
+		name        string
+		attempt     attempt
+		letter      string
+		linked      bool
+		wantSkipped bool
+	}{
+		{name: "upload", attempt: attempt{anyTime: true}, letter: "a", wantSkipped: true},
+		{name: "upload in place", attempt: attempt{anyTime: true, inPlace: true}, letter: "a", wantSkipped: true},
+		{name: "other content", attempt: attempt{anyTime: true}, letter: "b"},
+		{name: "hard link", attempt: attempt{anyTime: true}, letter: "a", linked: true},
+		{name: "download", letter: "a"},
+	} {
+		for _, size := range []int{MaxSmall, MaxSmall + 1} {
+			t.Run(fmt.Sprint(c.name, "/", size), func(t *testing.T) {
+				dir := t.TempDir()
+				a := c.attempt
+				a.from, a.to = dir+"/from", dir+"/to"
+				a.as = wire.TreeNamed
+				a.again = true // counts skipped bytes as kept
+				want := entry{0o640, newTime.UnixNano(), strings.Repeat("a", size)}
+
+				if err := errors.Join(os.Mkdir(a.from, 0o700), os.Mkdir(a.to, 0o700)); err != nil {
+					t.Fatal(err)
+				}
+				write(t, dir+"/from/file", want.content, 0o600)
+				write(t, dir+"/to/file", strings.Repeat(c.letter, size), want.mode)
+				err := errors.Join(os.Chtimes(dir+"/from/file", newTime, newTime), os.Chtimes(dir+"/to/file", oldTime, oldTime))
+				if c.linked {
+					err = errors.Join(err, os.Link(dir+"/to/file", dir+"/link"))
+				}
+				if err != nil {
+					t.Fatal(err)
+				}
+
+				o := a.run(t)
+				if o.sent != nil || o.received != nil || o.result.Files != 1 || (o.result.Kept > 0) != c.wantSkipped {
+					t.Errorf("got %+v, want one file, skipped: %t", o, c.wantSkipped)
+				}
+				for name, got := range look(t, a.to) {
+					if got != want {
+						t.Errorf("%s: got mode %v and time %d, want %v, %d and the new content", name, got.mode, got.mtime, want.mode, want.mtime)
+					}
+				}
+				if link, err := os.Stat(dir + "/link"); c.linked && (err != nil || !link.ModTime().Equal(oldTime)) {
+					t.Errorf("the other link changed: %+v, %v", link, err)
+				}
+			})
+		}
+	}
+}
+
 func FuzzResumedReceiver(f *testing.F) {
 	for _, q := range []queryFrame{{}, {dir: 1, name: "a"}, {dir: 1, name: "../a"}, {dir: 9, name: "a"}} {
 		asked := appendRaw(frames{}.dir(1, 0, ""), Query, q.payload(nil))
@@ -56,7 +110,7 @@ func FuzzResumedReceiver(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, sent []byte) {
 		dir := t.TempDir()
-		frames(sent).received(t, dir+"/to", "to", ReceiveOptions{Recursive: true, Resume: true})
+		frames(sent).received(t, dir+"/to", "to", ReceiveOptions{Recursive: true, Resume: true, SkipAnyTime: true})
 		if entries, _ := os.ReadDir(dir); len(entries) > 1 {
 			t.Errorf("the copy has left its destination: %v", entries)
 		}

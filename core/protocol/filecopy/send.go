@@ -9,6 +9,7 @@ import (
 	"net"
 	"os"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -17,15 +18,9 @@ import (
 )
 
 const (
-	// aheadMost is how many items the walk can queue before Run sends them. An item is a large
-	// file, the end of a directory, or a group of small files.
-	aheadMost = 64
 	// handful is the number of small files queued as one batch. Batching helps because waking the reader
 	// goroutine takes about as long as reading one file.
 	handful = 16
-	// aheadLarge is the maximum number of large files that the sender has announced but not sent
-	// yet.
-	aheadLarge = 16
 	// namesAtOnce is how many directory entries are read at a time.
 	namesAtOnce = 512
 	// maxDepth limits the depth of the tree, because the sender keeps every directory open until its whole
@@ -41,6 +36,8 @@ type SendOptions struct {
 	Sum Sum // must be the same as the receiver's
 	// Skip leaves out the files that the receiver already has. It requires ReceiveOptions.Skip.
 	Skip bool
+	// Lookahead is the lower of both sides' results of [Lookahead], or 0 if one is unknown. It matters only with Skip.
+	Lookahead int
 	// Codec enables compression. It must be set on both sides or on neither.
 	Codec NewCodec
 	// Pacing lets the copy yield to other commands. It must be set on both sides or on neither.
@@ -69,6 +66,7 @@ type Sender struct {
 	queue    chan item      // passes items from walk() to Run
 	large    chan struct{}  // a semaphore that limits the number of announced large files
 	queries  chan *outQuery // the unanswered queries, in order
+	awaiting atomic.Bool    // Run is waiting for the answer to a query
 	lastDir  uint32         // the highest directory number so far
 	lastFile uint32
 	wanted   bool // WantsLanes was called
@@ -83,14 +81,19 @@ type Sender struct {
 // when the context ends.
 func NewSender(ctx context.Context, conn net.Conn, src *Source, o SendOptions) *Sender {
 	ctx, end := context.WithCancelCause(ctx)
-	s := &Sender{o: o, src: src, ctx: ctx, end: end, queue: make(chan item, aheadMost),
-		large: make(chan struct{}, aheadLarge), open: map[uint32]*outFile{}}
+	s := &Sender{o: o, src: src, ctx: ctx, end: end, open: map[uint32]*outFile{}}
+
+	lookahead := minLookahead
+	if o.Skip {
+		lookahead = max(minLookahead, min(o.Lookahead, maxLookahead))
+		s.queries = make(chan *outQuery, maxQueries)
+	}
+	s.queue = make(chan item, lookahead)
+	s.large = make(chan struct{}, min(lookahead/4, maxAnnounced))
+
 	s.compression = newCompression(o.Codec)
 	s.main = newLane(ctx, conn, sending, s.compression, s.o.Pacing)
 	s.lanes = []*lane{s.main}
-	if s.o.Skip {
-		s.queries = make(chan *outQuery, maxQueries)
-	}
 	return s
 }
 
@@ -131,6 +134,7 @@ func (s *Sender) Run() (Result, error) {
 	walk.Go(func() {
 		defer close(s.queue)
 		s.walk()
+		s.main.flush()
 	})
 	for it := range s.items() {
 		if err := it.send(s); err != nil {
@@ -333,6 +337,10 @@ func (s *Sender) walk() {
 
 // put queues an item.
 func (s *Sender) put(it item) error {
+	if len(s.queue) == cap(s.queue) && s.awaiting.Load() { // Run will not flush the latest queries for a round trip
+		s.main.flush()
+	}
+
 	select {
 	case s.queue <- it:
 		return nil

@@ -43,6 +43,9 @@ const (
 	HeaderTreeExists   = "Fleet-Tree-Exists"   // the destination exists, so there may be files to skip
 )
 
+// HeaderTreeLookahead is the agent's counterpart of TreeRequest.Lookahead.
+const HeaderTreeLookahead = "Fleet-Tree-Lookahead"
+
 // TreeRequest asks an agent to send or receive its part of a copy.
 type TreeRequest struct {
 	Op   string `json:"op"`
@@ -68,6 +71,10 @@ type TreeRequest struct {
 	// effect only if the agent confirms it: see HeaderTreeSkip and HeaderTreeCompress.
 	Skip     bool `json:"skip,omitempty"`
 	Compress bool `json:"compress,omitempty"`
+	// SkipAnyTime asks a receiving agent to extend Skip to files whose modification time differs. Older agents ignore it.
+	SkipAnyTime bool `json:"skip_any_time,omitempty"`
+	// Lookahead is how many directories the client can keep open, so that the sender can ask about their files early.
+	Lookahead int `json:"lookahead,omitempty"`
 	// Pace lets the copy yield to other commands on its connection, if the agent confirms it with HeaderTreePace. Yield says that
 	// it does so from the start.
 	Pace  bool `json:"pace,omitempty"`

@@ -1,0 +1,29 @@
+package filecopy
+
+import "syscall"
+
+// The lookahead is how many items the sender's walk may queue. An item is a large file, the end of a directory, or a group of
+// small files. A copy that skips existing files gets through at most that many items per round trip. However, each item can
+// keep a directory open on both sides, so they use the lower of their two limits.
+const (
+	// minLookahead also applies if the other side states no limit.
+	minLookahead = 64
+	maxLookahead = 1024
+	// maxAnnounced limits the large files in the queue, for each of which the receiver creates a temporary file.
+	maxAnnounced = 64
+)
+
+// Lookahead returns the lookahead that this process can afford for a new copy. `running` counts its copies, including that one.
+func Lookahead(running int) int {
+	var descriptors syscall.Rlimit
+	if err := syscall.Getrlimit(syscall.RLIMIT_NOFILE, &descriptors); err != nil {
+		return minLookahead
+	}
+	return lookaheadWithin(descriptors.Cur, running)
+}
+
+// lookaheadWithin gives the nth copy 1/(16n) of the descriptors. Even 1,000 such shares add up to less than half.
+func lookaheadWithin(descriptors uint64, running int) int {
+	share := descriptors / 16 / uint64(max(running, 1))
+	return int(max(minLookahead, min(share, maxLookahead)))
+}
