@@ -12,6 +12,7 @@
 //   - copies: copies of large and small files
 //   - gigabyte: only the large file, without added delay
 //   - copybytes: the bytes that copies send, compared with rsync -z
+//   - recopy: copies of a large tree over an existing one on a slow link, compared with rsync -az
 //   - watches: reports of changed files
 //   - sessions: session starts, memory of session hosts, keystrokes and output
 //   - distance: returning to a session, Ctrl-C, input and forwards at a round trip of 100 ms
@@ -46,12 +47,13 @@ func main() {
 	flag.IntVar(&size.parallel, "parallel", 32, "how many machines are served at once")
 	flag.IntVar(&size.rounds, "rounds", 5, "how often each tool runs")
 	flag.IntVar(&size.behind, "behind", 1000, "the number of connections through the jump host")
+	tree := flag.String("tree", "", "the `directory` that the part recopy copies (default: the source of Go's standard library)")
 	flag.Parse()
 	if flag.NArg() < 1 || flag.NArg() > 2 || min(size.machines, size.parallel, size.rounds, size.behind) < 1 {
-		fmt.Fprintln(os.Stderr, "usage: reach [-machines N] [-parallel N] [-rounds N] [-behind N] BIN [PART]")
+		fmt.Fprintln(os.Stderr, "usage: reach [-machines N] [-parallel N] [-rounds N] [-behind N] [-tree DIR] BIN [PART]")
 		os.Exit(2)
 	}
-	if err := run(context.Background(), flag.Arg(0), flag.Arg(1), size); err != nil {
+	if err := run(context.Background(), flag.Arg(0), flag.Arg(1), size, recopiedTree(*tree)); err != nil {
 		fmt.Fprintln(os.Stderr, "reach:", err)
 		os.Exit(1)
 	}
@@ -61,7 +63,7 @@ type quiet struct{}
 
 func (quiet) Logf(string, ...any) {}
 
-func run(ctx context.Context, bin, part string, size manySize) error {
+func run(ctx context.Context, bin, part string, size manySize, tree recopiedTree) error {
 	if err := lab.Available(); err != nil {
 		return fmt.Errorf("the lab cannot run: %w", err)
 	}
@@ -74,7 +76,7 @@ func run(ctx context.Context, bin, part string, size manySize) error {
 		do   func(context.Context, *bench) error
 	}{{"warm", warm}, {"connect", connect}, {"trips", trips}, {"jumps", jumps}, {"many", size.measure}, {"sudo", size.throughSudo},
 		{"links", links}, {"copies", copies}, {"gigabyte", gigabyte}, {"copybytes", copyBytes}, {"watches", watches}, {"sessions", sessions}, {"distance", distance},
-		{"sharing", sharing}, {"upload", upload}, {"orders", orders}, {"meetings", relays}} {
+		{"recopy", tree.measure}, {"sharing", sharing}, {"upload", upload}, {"orders", orders}, {"meetings", relays}} {
 		if part != "" && part != p.name {
 			continue
 		}

@@ -11,13 +11,10 @@ import (
 // this repository's core/cli and core/workstation, so it must run in the root of a checkout.
 func copyBytes(ctx context.Context, b *bench) error {
 	return withCopier(ctx, b, func(c copier, link *wan.Proxy) error {
-		shell := func(script string) error {
-			return c.do("sh", "-ec", fmt.Sprintf("repo=$PWD; cd %s; export RSYNC_RSH='ssh -F %s'; %s", c.dir, c.file, script))
-		}
 		sent := func() int64 { return link.Forwarded(wan.Up) + link.Forwarded(wan.Down) }
 		const prepare = `mkdir tree; cp -R "$repo/core/cli" "$repo/core/workstation" tree
 			seq -f 'Dec 30 09:00:00 box app[123]: request %g served in 12 ms' 185000 >log; fleet cp log box:log`
-		if err := shell(prepare); err != nil {
+		if err := c.shell(prepare); err != nil {
 			return err
 		}
 		for _, row := range []struct{ name, before, fleet, rsync string }{
@@ -27,7 +24,7 @@ func copyBytes(ctx context.Context, b *bench) error {
 		} {
 			var after [3]int64
 			for i, script := range []string{row.before, row.fleet, row.rsync} {
-				if err := shell(script); err != nil {
+				if err := c.shell(script); err != nil {
 					return err
 				}
 				after[i] = sent()
@@ -36,4 +33,9 @@ func copyBytes(ctx context.Context, b *bench) error {
 		}
 		return nil
 	})
+}
+
+// shell runs a script in the benchmark's directory, with rsync set up to use the open SSH connection.
+func (c copier) shell(script string) error {
+	return c.do("sh", "-ec", fmt.Sprintf("repo=$PWD; cd %s; export RSYNC_RSH='ssh -F %s'; %s", c.dir, c.file, script))
 }
