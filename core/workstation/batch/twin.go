@@ -37,7 +37,7 @@ func (f *Finder) RunningTwin(ctx context.Context, r Request) *Twin {
 		}
 		name := b.Submitter + ":" + b.ID
 		found, err := f.Find(ctx, name)
-		if err == nil && slices.ContainsFunc(found.Orders, job.mayOverlap) {
+		if err == nil && job.overlaps(found.Orders) {
 			return &Twin{Name: name, SameFiles: slices.ContainsFunc(records.Of(b.ID), func(s *LocalRecord) bool { return job.hasFilesOf(&s.Submission) })}
 		}
 	}
@@ -80,6 +80,17 @@ func typedPart(w orderspec.Work) []byte {
 	w.Life = 0
 	text, _ := json.Marshal(w) // never fails
 	return text
+}
+
+// overlaps reports whether one of the job's machines still has an unfinished order among these. Orders for other machines
+// do not count, so that a user can rerun a batch on the machines where it failed.
+func (j *Job) overlaps(orders []wire.OrderRecord) bool {
+	selected := map[string]bool{}
+	for _, m := range j.Machines {
+		selected[m.ID] = true
+	}
+
+	return slices.ContainsFunc(orders, func(o wire.OrderRecord) bool { return selected[o.Machine] && j.mayOverlap(o) })
 }
 
 // mayOverlap reports whether an earlier order can run at the same time as the job. An order for a machine that is away does not

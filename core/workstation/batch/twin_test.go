@@ -64,3 +64,26 @@ func TestOnlyOrdersThatCanRunOverlap(t *testing.T) {
 		}
 	}
 }
+
+func TestOnlyOrdersOfSelectedMachinesOverlap(t *testing.T) {
+	orders := []wire.OrderRecord{
+		{Machine: "failed", State: wire.OrderDone, Exit: new(1)},
+		{Machine: "running", State: wire.OrderRunning},
+	}
+	for _, c := range []struct {
+		name     string
+		machines []lookup.Machine
+		want     bool
+	}{
+		{"only failed machines", []lookup.Machine{{ID: "failed"}}, false},
+		{"a machine that got no order", []lookup.Machine{{ID: "failed"}, {ID: "missed"}}, false},
+		{"a machine that is still running", []lookup.Machine{{ID: "failed"}, {ID: "running"}}, true},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			job := Job{Machines: c.machines}
+			if got := job.overlaps(orders); got != c.want {
+				t.Errorf("got %t, want %t", got, c.want)
+			}
+		})
+	}
+}
