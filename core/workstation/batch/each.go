@@ -260,7 +260,12 @@ func knownName(p *localstate.Plane, m lookup.Machine) (string, error) {
 	if known.Name == "" && m.Link != nil && !p.Team().Mode().HasChain() { // with a chain, only the team's signed name is trusted, not the link's
 		known.Name = m.Link.Name
 	}
-	if known.Name == "" || known.Name != m.Name {
+	if m.Name == "" || m.Name == m.ID { // a release refers to a machine by its ID if it has no name in the team
+		unnamed := fault.New(fault.Refused, "renamed", "no order was created because the machine has no name of its own").
+			WithSteps(remedy.Fix("to give it a name that no other machine has, run", "rename", m.ID, "NAME").WithPlaceholder())
+		return "", p.Membership().OrPull(unnamed)
+	}
+	if known.Name != m.Name {
 		renamed := fault.New(fault.Refused, "renamed", "no order was created because the machine is named %q on the plane, but %q on this workstation", printable.Line(m.Name), known.Name).
 			WithSteps(remedy.Fix("if the plane's name is right, run", "rename", m.ID, m.Name))
 		return "", p.Membership().OrPull(renamed)
