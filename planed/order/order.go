@@ -342,7 +342,7 @@ func (o *Order) end(state, code, actor string, now time.Time) []audit.Event {
 
 // Cancel cancels the order at a user's request. It returns ErrStarted for a running order, and also for a claimed
 // one, because the machine could start it at any time. However, a claimed order can be cancelled if "silent" is true
-// (see Order.Silent), because it may never have reached the machine. The code is empty, or wire.OrderOutdated.
+// (see Order.Silent), because it may never have reached the machine. The code gives the reason, and can be empty.
 func (o *Order) Cancel(by machine.By, code string, silent bool, now time.Time) ([]audit.Event, error) {
 	switch state := o.StateAt(now); {
 	case state == wire.OrderCancelled:

@@ -35,6 +35,10 @@ func TestOnlyUsersCancellationWithdrawsOfferToRetry(t *testing.T) { // R55
 		retried, want       bool
 	}{
 		"cancelled":          {"order.end", wire.OrderCancelled, "", false, true},
+		"replaced":           {"order.end", wire.OrderCancelled, wire.OrderReplaced, false, true},
+		"refused, replaced":  {"order.end", wire.OrderRefused, wire.OrderReplaced, false, true},
+		"stopped, not begun": {"order.end", wire.OrderCancelled, wire.OrderStopped, false, true},
+		"stopped, has run":   {"order.end", wire.OrderDone, wire.OrderStopped, false, false},
 		"stopped":            {"order.stop", "", "", false, false},
 		"cancelled by fleet": {"order.end", wire.OrderCancelled, wire.OrderOutdated, false, false},
 		"expired":            {"order.end", wire.OrderExpired, "", false, false},

@@ -207,14 +207,18 @@ func replayInPlace(ctx context.Context, st store.Store, lost []wire.AuditEntry, 
 	return st.NoteReplayed(ctx, audit.Head(last))
 }
 
-// repeatCancellation cancels an order if the entry says that a user had done so. Otherwise fleet would offer to retry it.
-// A stopped order has run, so it must remain open to the machine's result.
+// repeatCancellation cancels an order if the entry says that a user had cancelled or replaced it. Otherwise fleet would offer
+// to retry it. An order that was stopped while it ran must remain open to the machine's result.
 func repeatCancellation(ctx context.Context, st store.Orders, e wire.AuditEntry) error {
-	if e.Action != "order.end" || e.Detail["state"] != wire.OrderCancelled || e.Detail["code"] != "" {
+	code := e.Detail["code"]
+	wasCancelled := e.Detail["state"] == wire.OrderCancelled && (code == "" || code == wire.OrderStopped)
+	isUnwanted := wasCancelled || code == wire.OrderReplaced
+	if e.Action != "order.end" || !isUnwanted {
 		return nil
 	}
+
 	by := machine.By{Actor: e.Actor, Owner: true}
-	o, err := st.CancelOrder(ctx, strings.TrimPrefix(e.Subject, "machine:"), e.Detail["order"], "", by, e.At.Time)
+	o, err := st.CancelOrder(ctx, strings.TrimPrefix(e.Subject, "machine:"), e.Detail["order"], code, by, e.At.Time)
 	if errors.Is(err, store.ErrNotFound) || errors.Is(err, order.ErrStarted) || errors.Is(err, order.ErrEnded) {
 		return nil
 	}
