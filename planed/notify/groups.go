@@ -167,7 +167,7 @@ func (n *Notifier) queueGroup(ctx context.Context, why cause, g *group, now time
 	slices.SortFunc(all, wire.MachinePlace.Compare)
 	machines.First = slices.Clone(all[:min(len(all), wire.MaxGroupNames)])
 	event, predicate := why.describe()
-	summary := fmt.Sprintf("%d machines %s: %s", len(all), predicate, examples(all))
+	summary := fmt.Sprintf("%d machines %s: %s", len(all), predicate, examples(all, len(all)))
 	if machines.CutOff {
 		summary = fmt.Sprintf("%d machines are absent and none is present: the plane seems to be cut off from the network", len(all))
 	}
@@ -203,13 +203,14 @@ func (why cause) describe() (event, predicate string) {
 	return wire.NotifyManyRecovered, "no longer have the warning " + kinds[why.kind].Blocker
 }
 
-func examples(all []wire.MachinePlace) string {
+// examples names a few of a group's machines, and counts the rest.
+func examples(first []wire.MachinePlace, total int) string {
 	var names []string
-	for _, m := range all[:min(len(all), 3)] {
+	for _, m := range first[:min(len(first), 3)] {
 		names = append(names, cmp.Or(m.Name, m.ID))
 	}
-	if len(names) == len(all) {
+	if len(names) == total {
 		return strings.Join(names, ", ")
 	}
-	return fmt.Sprintf("%s and %d more", strings.Join(names, ", "), len(all)-len(names))
+	return fmt.Sprintf("%s and %d more", strings.Join(names, ", "), total-len(names))
 }

@@ -89,13 +89,21 @@ func (n *Notifier) compare(ctx context.Context, now time.Time) error {
 	}
 	waiting := map[condition]*scheduled{}
 	for id, has := range current {
-		differs := has ^ n.state.Reported[id]
+		known := anyTrouble
 		if has&absent != 0 {
-			differs &^= blocked | versionFailed | unhealthy | depotBlocked // report no change of an absent machine's blockers, because they are outdated
+			known &^= blocked | versionFailed | unhealthy | depotBlocked // report no change of an absent machine's blockers, because they are outdated
 		}
+		differs := has ^ n.state.Reported[id]
+
 		for kind := absent; kind <= depotBlocked; kind <<= 1 {
-			if c := (condition{id, kind}); differs&kind != 0 {
-				waiting[c] = cmp.Or(n.waiting[c], &scheduled{noticed: now, due: now.Add(n.settling(kind, has&kind != 0))})
+			switch c := (condition{id, kind}); {
+			case known&kind == 0:
+			case differs&kind != 0:
+				waiting[c] = n.changeOf(c, has&kind != 0, now)
+			case has&kind != 0:
+				if s := n.relapseOf(c, now); s != nil {
+					waiting[c] = s
+				}
 			}
 		}
 	}
@@ -160,16 +168,21 @@ func (n *Notifier) reportOne(ctx context.Context, c condition, why cause, now ti
 	if !n.attempt(ctx, doc, s) {
 		return false, nil
 	}
+	if why.begins {
+		withdrawRecoveries(n.state.Outbox, c.kind.topic(), c.machine)
+	}
 	n.markReported(c)
 	n.startQuiet(why, now)
 	return true, nil
 }
 
 // begins reports whether a waiting condition has begun. If not, it has ended.
-func (n *Notifier) begins(c condition) bool { return n.state.Reported[c.machine]&c.kind == 0 }
+func (n *Notifier) begins(c condition) bool {
+	return n.state.Reported[c.machine]&c.kind == 0 || n.waiting[c].relapse
+}
 
 func (n *Notifier) markReported(c condition) {
-	if c.kind != furtherCheck {
+	if c.kind != furtherCheck && !n.waiting[c].relapse {
 		n.state.Reported[c.machine] ^= c.kind
 	}
 	switch checks := n.waiting[c].checks; {

@@ -112,6 +112,9 @@ type scheduled struct {
 	name   string      // of the machine
 	detail string      // see cause
 	checks knownChecks // the failing checks that the event reports
+
+	relapse        bool // see relapseOf
+	rejectedBefore bool // this recovery ends a relapse that was not sent
 }
 
 // roundLimit is the time budget for sending notifications in one polling round. Machine events and order

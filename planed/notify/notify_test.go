@@ -36,6 +36,7 @@ type plane struct {
 	rejects    []string       // and for these events
 	sent       []string
 	accepted   []*wire.Notification
+	tried      []*wire.Notification // including the rejected ones
 	own        machine.OwnInterval  // of every machine
 	last       map[string]time.Time // the last check of each machine that has stopped checking
 	labels     map[string]map[string]string
@@ -110,6 +111,7 @@ func (p *plane) send(_ context.Context, doc *wire.Notification) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.attempts++
+	p.tried = append(p.tried, doc)
 	if p.offline || slices.Contains(p.rejects, doc.Event) || (p.refuse != "" && doc.Machine.ID == p.refuse) {
 		return errors.New("the mail server is down")
 	}

@@ -62,7 +62,7 @@ func (n *Notifier) sendWithOutbox(ctx context.Context, singles []message) error 
 	var messages []message
 	for i := range n.state.Outbox {
 		q := &n.state.Outbox[i]
-		m := message{scheduled: &q.scheduled, send: func() (bool, error) { return n.sendQueued(ctx, q), nil }}
+		m := message{scheduled: &q.scheduled, isRecovery: q.isRecovery(), send: func() (bool, error) { return n.sendQueued(ctx, i), nil }}
 		m.subjects, m.topic = q.concerns()
 		messages = append(messages, m)
 	}
@@ -71,7 +71,8 @@ func (n *Notifier) sendWithOutbox(ctx context.Context, singles []message) error 
 	return err
 }
 
-func (n *Notifier) sendQueued(ctx context.Context, q *queued) (done bool) {
+func (n *Notifier) sendQueued(ctx context.Context, index int) (done bool) {
+	q := &n.state.Outbox[index]
 	doc := &wire.Notification{Schema: wire.SchemaNotification, Event: q.Event, At: wire.Time{Time: q.At}, Plane: n.URL(),
 		Summary: q.Summary, Group: q.Group, Expiry: q.Expiry, Batch: q.Batch, Kind: q.Kind}
 	if !n.attempt(ctx, doc, &q.scheduled) {
@@ -80,6 +81,9 @@ func (n *Notifier) sendQueued(ctx context.Context, q *queued) (done bool) {
 	wasDropped := n.retry.failedInThisRound(&q.delivery)
 	if q.Event == wire.NotifyProblem && wasDropped { // a problem that lasts is queued again
 		maps.DeleteFunc(n.state.Problems, func(_, summary string) bool { return summary == q.Summary })
+	}
+	if !q.isRecovery() {
+		withdrawRecoveries(n.state.Outbox[:index], q.Topic, q.Machines...)
 	}
 	q.done = true
 	n.changed = true

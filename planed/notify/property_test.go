@@ -75,17 +75,34 @@ func (p *plane) randomStep(random *rand.Rand, machines []string) {
 	}
 }
 
-// checkBeliefs replays the accepted messages, and compares what they say with the machines.
+// checkBeliefs replays the accepted messages, and compares what they say with the machines. Trouble may be repeated
+// only after the recovery in between was rejected passAfter times.
 func (p *plane) checkBeliefs() {
 	believed := map[string]trouble{}
-	for _, doc := range p.accepted {
+	rejected := map[condition]int{}
+	for _, doc := range p.tried {
+		isAccepted := slices.Contains(p.accepted, doc)
 		machines := []wire.MachinePlace{{ID: doc.Machine.ID}}
 		if doc.Group != nil {
 			machines = doc.Group.First
 		}
 		claim := claims[doc.Event]
 		for _, m := range machines {
-			if had := believed[m.ID]&claim.kind != 0; had == claim.begins {
+			c := condition{m.ID, claim.kind}
+			if !isAccepted {
+				if !claim.begins {
+					rejected[c]++
+				}
+				continue
+			}
+
+			had := believed[m.ID]&claim.kind != 0
+			isRelapse := had && claim.begins && rejected[c] >= passAfter
+			delete(rejected, c)
+			if isRelapse {
+				continue
+			}
+			if had == claim.begins {
 				p.t.Fatalf("%q is repeated or out of order for %s, in %q", doc.Summary, m.ID, p.sent)
 			}
 			believed[m.ID] ^= claim.kind

@@ -89,16 +89,16 @@ func TestTwoRejectedMessagesDoNotBlockGroup(t *testing.T) {
 func TestHeldMachineDoesNotHoldOthersWithSameCause(t *testing.T) {
 	withPlane(t, func(p *plane) {
 		p.restartGrouped()
-		p.reject(wire.NotifyManyRecovered)
 		kiosks := p.kiosks(4)
 		p.spread(unhealthy, 0, kiosks[:2])
 		p.expect(time.Minute, twoWarnings)
-		p.spread(0, 0, kiosks[:2])
-		p.expect(20 * time.Minute)
-		p.set("k000", unhealthy)
-		p.expect(time.Minute)
+		p.reject(wire.NotifyManyWarnings)
 		p.spread(unhealthy, 0, kiosks[2:])
-		p.expect(time.Minute, "2 machines have the warning health_failing: k002, k003")
+		p.expect(20 * time.Minute)
+		p.set("k002", 0)
+		p.expect(5 * time.Minute)
+		p.spread(0, 0, kiosks[:2])
+		p.expect(5*time.Minute, "2 machines no longer have the warning health_failing: k000, k001")
 	})
 }
 

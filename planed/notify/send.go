@@ -24,8 +24,9 @@ const (
 // message is an event that is ready to be sent.
 type message struct {
 	*scheduled
-	subjects []string // machine IDs, or the kind of a problem
-	topic    trouble  // two messages about a subject can contradict each other only if their topics overlap
+	subjects   []string // machine IDs, or the kind of a problem
+	topic      trouble  // two messages about a subject can contradict each other only if their topics overlap
+	isRecovery bool     // of a group; see relapse.go
 	// send returns true if the message no longer waits.
 	send func() (done bool, err error)
 }
@@ -34,6 +35,8 @@ type message struct {
 type hold struct {
 	all    bool
 	topics trouble
+	// outdated has the topics of rejected recoveries. They hold back only messages whose topic is unknown.
+	outdated trouble
 }
 
 // sendInOrder sends messages, oldest first, for at most roundLimit.
@@ -59,7 +62,7 @@ func (n *Notifier) sendInOrder(ctx context.Context, messages []message) error {
 func (n *Notifier) isHeld(subjects []string, topic trouble) bool {
 	return n.held[everyMachine].all || slices.ContainsFunc(subjects, func(subject string) bool {
 		h := n.held[subject]
-		return h.all || h.topics&topic != 0
+		return h.all || h.topics&topic != 0 || (topic == anyTrouble && h.outdated != 0)
 	})
 }
 
@@ -73,7 +76,11 @@ func (n *Notifier) holdBehind(m message) {
 	for _, subject := range m.subjects {
 		h := n.held[subject]
 		h.all = h.all || !mayBePassed
-		h.topics |= m.topic
+		if m.isRecovery && keepsFailing {
+			h.outdated |= m.topic
+		} else {
+			h.topics |= m.topic
+		}
 		n.held[subject] = h
 	}
 }

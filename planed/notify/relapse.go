@@ -1,0 +1,83 @@
+package notify
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"fleet.example/fleet/core/protocol/wire"
+)
+
+// A recovery that the receiver keeps rejecting must not hide the machine's next trouble. After passAfter failures, that
+// trouble is sent anyway, and the outdated recovery is withdrawn. It is withdrawn only once the trouble is sent, so the
+// last message about a machine stays true. A recovery never withdraws a report of trouble.
+
+// isRecovery reports whether the event says that a group's trouble has ended, and all its machines are known.
+func (q *queued) isRecovery() bool {
+	recoveries := []string{wire.NotifyManyReturned, wire.NotifyManyUnblocked, wire.NotifyManyRecovered}
+	return q.Machines != nil && q.Group != nil && slices.Contains(recoveries, q.Event)
+}
+
+// withdrawRecoveries takes machines whose trouble was just sent out of the unsent recoveries among the earlier events.
+func withdrawRecoveries(earlier []queued, topic trouble, machines ...string) {
+	relapsed := map[string]bool{}
+	for _, id := range machines {
+		relapsed[id] = true
+	}
+
+	for i := range earlier {
+		if q := &earlier[i]; !q.done && q.isRecovery() && q.Topic == topic {
+			q.remove(relapsed)
+		}
+	}
+}
+
+// remove takes machines out of a recovery.
+func (q *queued) remove(ids map[string]bool) {
+	rest := slices.DeleteFunc(slices.Clone(q.Machines), func(id string) bool { return ids[id] })
+	if len(rest) == len(q.Machines) {
+		return
+	}
+	if len(rest) == 0 {
+		q.done = true
+		return
+	}
+
+	named := slices.DeleteFunc(slices.Clone(q.Group.First), func(m wire.MachinePlace) bool { return ids[m.ID] })
+	if len(named) == 0 { // the event has only the IDs of the others
+		named = []wire.MachinePlace{{ID: rest[0]}}
+	}
+	q.Machines = rest
+	q.Group = &wire.MachineGroup{Count: len(rest), First: named}
+
+	why := cause{kind: q.Topic}
+	if len(rest) == 1 {
+		single := wire.Notification{Machine: wire.Machine{ID: named[0].ID, Name: named[0].Name}}
+		describe(&single, why)
+		q.Summary = single.Summary
+		return
+	}
+	_, predicate := why.describe()
+	q.Summary = fmt.Sprintf("%d machines %s: %s", len(rest), predicate, examples(named, len(rest)))
+}
+
+// relapseOf takes a condition that the machine has, and that counts as reported. If the receiver has kept rejecting a
+// recovery in between, it returns the schedule for reporting the condition again. Otherwise it returns nil.
+func (n *Notifier) relapseOf(c condition, now time.Time) *scheduled {
+	switch s := n.waiting[c]; {
+	case s == nil, s.relapse:
+		return s
+	case s.failures >= passAfter, s.rejectedBefore:
+		return &scheduled{noticed: now, due: now.Add(n.settling(c.kind, true)), relapse: true}
+	}
+	return nil
+}
+
+// changeOf returns the schedule for a condition that has begun or ended since it was last reported.
+func (n *Notifier) changeOf(c condition, begins bool, now time.Time) *scheduled {
+	s := n.waiting[c]
+	if s != nil && !s.relapse {
+		return s
+	}
+	return &scheduled{noticed: now, due: now.Add(n.settling(c.kind, begins)), rejectedBefore: s != nil}
+}
