@@ -175,10 +175,12 @@ func tryListen(addr string) error {
 
 // checkServer returns an error unless the server at an address presents a certificate with this pin for the URL's host. It
 // sends no request. A plane presents its root.
-func checkServer(ctx context.Context, addr, url, pin string) error {
+func checkServer(ctx context.Context, addr, url, pin string, moreProtocols ...string) error {
 	ctx, cancel := context.WithTimeout(ctx, connectWithin)
 	defer cancel()
-	dialer := tls.Dialer{Config: &tls.Config{ServerName: hostOf(url), InsecureSkipVerify: true, NextProtos: []string{alpn.HTTP, alpn.User, cahint.Any}}}
+
+	protocols := append([]string{alpn.HTTP, alpn.User, cahint.Any}, moreProtocols...)
+	dialer := tls.Dialer{Config: &tls.Config{ServerName: hostOf(url), InsecureSkipVerify: true, NextProtos: protocols}}
 	conn, err := dialer.DialContext(ctx, "tcp", addr)
 	if err != nil {
 		return err

@@ -16,6 +16,7 @@ import (
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/alpn"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/system/filelock"
 	"fleet.example/fleet/planed/backup"
@@ -122,7 +123,8 @@ func runSteps(ctx context.Context, steps ...func(context.Context) error) error {
 }
 
 func (s *server) result(ctx context.Context) *Result {
-	result := &Result{Plane: s.plane, Ports: slices.Compact([]string{portOf(s.want.plane), portOf(s.want.depot)}), Doubts: s.tryURLs(ctx)}
+	result := &Result{Plane: s.plane, Ports: slices.Compact([]string{portOf(s.want.plane), portOf(s.want.depot)})}
+	s.tryURLs(ctx, result)
 	if exists(rootKey) {
 		result.RootKey = rootKey
 	}
@@ -260,15 +262,29 @@ func (s *server) checkPorts(ctx context.Context) error {
 }
 
 // tryURLs connects as a machine would. A failure is no error, because a host cannot always reach its own public address.
-func (s *server) tryURLs(ctx context.Context) (doubts []error) {
-	try := func(url, pin string) {
-		if err := checkServer(ctx, net.JoinHostPort(hostOf(url), portOf(url)), url, pin); err != nil && ctx.Err() == nil {
-			doubts = append(doubts, fmt.Errorf("cannot reach %s from this host: %w", url, err))
+func (s *server) tryURLs(ctx context.Context, result *Result) {
+	try := func(url, port, pin string, moreProtocols ...string) error {
+		if err := checkServer(ctx, net.JoinHostPort(hostOf(url), port), url, pin, moreProtocols...); err != nil && ctx.Err() == nil {
+			return fmt.Errorf("cannot reach %s from this host: %w", url, err)
 		}
+		return nil
 	}
-	try(s.want.plane, s.plane.CAPin)
-	try(s.want.depot, s.depotPin)
-	return doubts
+	plane, depot := s.want.plane, s.want.depot
+
+	if err := try(plane, portOf(plane), s.plane.CAPin); err != nil {
+		result.Doubts = append(result.Doubts, err)
+	}
+
+	err := try(depot, portOf(depot), s.depotPin)
+	mayFallBack := portOf(plane) == "443" && !s.want.sharesPort() && len(result.Doubts) == 0
+	switch {
+	case err == nil:
+	case mayFallBack && try(depot, "443", s.depotPin, alpn.Depot) == nil:
+		s.Say("depot", "reachable on port 443; only older agents and workstations need port %s, which is blocked", portOf(depot))
+		result.Ports = []string{"443"}
+	default:
+		result.Doubts = append(result.Doubts, err)
+	}
 }
 
 // startedWords returns how to report the result of unit.start.

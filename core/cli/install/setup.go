@@ -3,6 +3,7 @@ package install
 import (
 	"cmp"
 	"context"
+	"errors"
 	"os/signal"
 	"path/filepath"
 	"slices"
@@ -20,6 +21,7 @@ import (
 	"fleet.example/fleet/core/keyring"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/system/hostshell"
+	"fleet.example/fleet/core/workstation/localstate"
 )
 
 const schemaSetup = "fleet.setup/v1"
@@ -307,13 +309,25 @@ func (s *setup) logIn(ctx context.Context) error {
 
 // logInAgain logs in to a server that is already set up. It is called instead of create.
 func (s *setup) logInAgain(ctx context.Context, e *installenv.Env) error {
+	r := s.record
+	firstURL := r.URL
+
+	// Both servers can have moved since the setup, so the host is the authority on their URLs.
+	installed, _ := s.host.Installation(ctx, s.found) // considerUpgrade reports the error, if it matters
+	r.URL = cmp.Or(s.found.URL, r.URL)
+	r.DepotURL = cmp.Or(installed.DepotURL, r.DepotURL)
+
 	if err := s.checkSameURLs(); err != nil {
 		return err
 	}
 	if err := s.considerUpgrade(ctx, e); err != nil {
 		return err
 	}
-	r := s.record
+
+	if _, err := s.call.Factory.Dirs.OpenPlane(r.URL); r.URL != firstURL && errors.Is(err, localstate.ErrNoPlane) {
+		return s.explainMove()
+	}
+
 	login := people.Login{KeyFile: s.keyFile}
 	if _, err := login.LogIn(ctx, s.call, r.URL); err != nil {
 		return err
@@ -321,5 +335,20 @@ func (s *setup) logInAgain(ctx context.Context, e *installenv.Env) error {
 	s.say("logged in to %s, which is already set up", r.URL)
 	s.call.Factory.SelectPlane(r.URL)
 	s.call.Factory.FetchTeam()
+	return nil
+}
+
+// explainMove replaces the login if another workstation has moved the plane. The plane's account can edit the URL on the
+// host, so only the user may decide to trust it.
+func (s *setup) explainMove() error {
+	moved := fault.New(fault.NeedPerson, wire.CodeLoginRequired, "the plane has moved to %s, where this workstation has not logged in", s.record.URL).
+		WithHint("in a team, fleet team status prints the command that switches to it\nwithout a team, check the URL, and run: %s",
+			command.Quote("fleet", "login", s.record.URL, "--ca-pin", s.found.Pin))
+	if !s.upgrade || s.agent.identity.name != "" {
+		return moved
+	}
+
+	s.call.Notef("%s; %s", moved.Msg, moved.Hint)
+	s.record.LoggedIn = false // only for this run
 	return nil
 }
