@@ -74,6 +74,7 @@ type signedMover struct {
 	client   *planeclient.Client
 
 	signed    *wire.Statement     // the statement that this command has signed, if any
+	movedTo   string              // the confirmed URL, once the rotation is done
 	newClient *planeclient.Client // client for the new URL
 	trouble   string              // the last problem with the new URL that was printed
 }
@@ -236,6 +237,7 @@ func (s *signedMover) observe(ctx context.Context, r wire.MaterialRotation) {
 			s.call.Notef("the plane reports %s as its new URL; if that URL belongs to your plane, log in with fleet login %s", r.Value, command.Quote(r.Value))
 			return
 		}
+		s.movedTo = r.Value
 		if err := s.plane.Follow(ctx, s.call.Factory.Dirs, r.Value); err != nil {
 			s.call.Notef("the plane is now at %s; log in there, because fleet could not switch automatically: %s", r.Value, err)
 			return

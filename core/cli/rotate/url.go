@@ -2,9 +2,13 @@ package rotate
 
 import (
 	"context"
+	"net"
+	"strconv"
 
 	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/install/planehost"
 	"fleet.example/fleet/core/invocation/factory"
 	"fleet.example/fleet/core/protocol/wire"
 )
@@ -26,6 +30,8 @@ The steps are the same as for fleet rotate gate. In the first step, the plane ge
 for both URLs, and this command connects to the new one. After the last step, the old URL only
 redirects machines to the new one. A machine that was offline catches up automatically, as long
 as the old URL still points to the plane.
+
+The depot keeps its URL. If it uses the old host name too, fleet prints the steps to move it.
 
 --abort signs the old URL again. After the rotation, other users must log in at the new URL; in
 a team, fleet team use does this. If --timeout expires first, the exit code is 8.`,
@@ -49,9 +55,39 @@ func runURL(ctx context.Context, c *factory.Call, opts signedOptions) error {
 	}
 
 	warnOfJoinFiles(ctx, c, plane, client, wire.MaterialURL, opts.rolloutOptions)
-	c = silenced(c, opts.quiet)
-	mover := &signedMover{material: wire.MaterialURL, newValue: url, opts: opts, call: c, plane: plane, client: client}
-	return runRollout(ctx, c.Call, client, mover, opts.rolloutOptions)
+	formerURL := plane.URL()
+	place, _ := c.Factory.DepotPlace() // commands that need the depot report the error
+
+	quiet := silenced(c, opts.quiet)
+	mover := &signedMover{material: wire.MaterialURL, newValue: url, opts: opts, call: quiet, plane: plane, client: client}
+	if err := runRollout(ctx, quiet.Call, client, mover, opts.rolloutOptions); err != nil {
+		return err
+	}
+
+	if moved := depotURLAfterMove(place, formerURL, mover.movedTo); moved != "" {
+		c.Notef("the depot is still at %s; before you retire that name, move the depot too:", place.URL)
+		c.Notef("  1. on the server: %s", command.Quote("sudo", "planed", "setup", "--depot-url", moved))
+		c.Notef("     (if you run depotd yourself, change its --url instead)")
+		c.Notef("  2. on this workstation: %s", command.Quote("fleet", "depot", "use", moved, "--pin", place.Pin))
+		c.Notef("  3. have colleagues run fleet and follow its hint, give jobs new invitations, and let earlier orders finish")
+	}
+	return nil
+}
+
+// depotURLAfterMove returns the URL with which a built-in depot would follow the plane to its new host name. It returns "" if
+// the depot does not depend on the former name. place can be nil, and "to" is empty if the plane has not moved.
+func depotURLAfterMove(place *depot.Location, from, to string) string {
+	if place == nil || place.Bucket != "" || to == "" {
+		return ""
+	}
+
+	depotHost, port := planehost.SplitURL(place.URL)
+	formerHost, _ := planehost.SplitURL(from)
+	host, _ := planehost.SplitURL(to)
+	if depotHost != formerHost || host == formerHost {
+		return ""
+	}
+	return "https://" + net.JoinHostPort(host, strconv.Itoa(port))
 }
 
 // parseNewURL returns the normalized URL that --to names, or "" without that flag.
