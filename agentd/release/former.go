@@ -9,12 +9,14 @@ import (
 	"path/filepath"
 	"slices"
 
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/system/agentpath"
 	"fleet.example/fleet/core/system/durable"
 )
 
 // A per-machine file belongs to the machine that it was sent to. A device that enrolls under a new ID therefore forgets the
-// versions that came with one, so that they are installed again.
+// versions that came with one, so that they are installed again. Their software is still on the disk, so the device reports
+// them separately until then. Older planes and workstations ignore that report, and install as on an empty device.
 //
 // Only the agent may write the record of releases, and it can be down or too old during the enrollment. The enrolling process
 // therefore leaves a note. The note names sessions, so it never affects a later installation, and can stay.
@@ -62,11 +64,35 @@ func (k *Keeper) ForgetFormer(machine string) bool {
 	defer k.mu.Unlock()
 	k.former = note.Sessions
 	before := len(k.doc.Current)
-	maps.DeleteFunc(k.doc.Current, func(_ string, v Version) bool { return slices.Contains(note.Sessions, v.Session) })
+	for name, v := range k.doc.Current {
+		if slices.Contains(note.Sessions, v.Session) {
+			k.doc.Former[name] = v
+			delete(k.doc.Current, name)
+		}
+	}
 	if len(k.doc.Current) == before {
 		return false
 	}
 	k.unsaved = true
 	k.publish()
 	return true
+}
+
+// Former returns wire.CheckBody.FormerReleases. It never waits for the disk. The caller must not change the slice.
+func (k *Keeper) Former() []wire.MachineRelease {
+	if forgotten := k.forgotten.Load(); forgotten != nil {
+		return *forgotten
+	}
+	return nil
+}
+
+func (k *Keeper) publishFormer() {
+	maps.DeleteFunc(k.doc.Former, func(_ string, v Version) bool { return v.Removes() })
+
+	var forgotten []wire.MachineRelease
+	names := slices.Sorted(maps.Keys(k.doc.Former))
+	for _, name := range names[:min(len(names), wire.MaxReleases)] {
+		forgotten = append(forgotten, wire.MachineRelease{ReleaseMark: k.doc.Former[name].ReleaseMark})
+	}
+	k.forgotten.Store(&forgotten)
 }

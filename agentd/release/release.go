@@ -67,6 +67,8 @@ type Version struct {
 type document struct {
 	Current  map[string]Version `json:"current"`
 	Attempts map[string]Version `json:"attempts"`
+	// Former has the versions that ForgetFormer took out of Current. Older agents ignore and drop the field.
+	Former map[string]Version `json:"former,omitempty"`
 }
 
 // Fate says what has become of a session.
@@ -87,7 +89,8 @@ type Keeper struct {
 	// Changed is called when the result of Current has changed. It must not block.
 	Changed func()
 
-	current atomic.Pointer[[]Version]
+	current   atomic.Pointer[[]Version]
+	forgotten atomic.Pointer[[]wire.MachineRelease] // see Former
 
 	mu       sync.Mutex
 	doc      document        // its maps are nil until the file has been read
@@ -117,7 +120,7 @@ func (k *Keeper) load() error {
 	case json.Unmarshal(text, &stored) != nil:
 		stored, err = document{}, ErrDamaged
 	}
-	k.doc = document{valid(stored.Current), valid(stored.Attempts)}
+	k.doc = document{valid(stored.Current), valid(stored.Attempts), valid(stored.Former)}
 	k.starting = map[string]bool{}
 	k.publish()
 	k.files().keepOnly(func(name string) bool { return !k.doc.Current[name].Removes() || !k.doc.Attempts[name].Removes() })
@@ -137,6 +140,7 @@ func valid(stored map[string]Version) map[string]Version {
 }
 
 func (k *Keeper) publish() {
+	k.publishFormer()
 	if len(k.doc.Current) == 0 && k.Current() == nil {
 		return
 	}
@@ -252,6 +256,10 @@ func (k *Keeper) Settle(fate func(session string) Fate) error {
 		}
 		ended := fate(attempt.Session)
 		if ended != Undecided && slices.Contains(k.former, attempt.Session) {
+			if ended != Failed {
+				k.doc.Former[name] = attempt
+				changed = true
+			}
 			ended = Failed
 		}
 		switch ended {
@@ -262,6 +270,7 @@ func (k *Keeper) Settle(fate func(session string) Fate) error {
 			fallthrough
 		case Succeeded:
 			k.doc.Current[name] = attempt
+			delete(k.doc.Former, name)
 			changed = true
 		}
 		k.files().settle(attempt, ended != Failed)

@@ -139,7 +139,14 @@ func TestNewIDForgetsOnlyVersionsWithPerMachineFiles(t *testing.T) { // R51
 	wantReleases("after an update", "m_a", 1, installSecret(5))
 	wantReleases("after a failed enrollment", "m_a", 1, NoteFormer(dir, "m_a"))
 	wantReleases("under a new ID", "m_b", 0, nil)
+	wantReleases("after a restart", "m_b", 0, k.Settle(succeeded))
+	if got := k.Former(); len(got) != 1 || got[0].Number != 5 {
+		t.Errorf("got the former versions %v, want number 5", got)
+	}
 	wantReleases("with the new customer's earlier version", "m_b", 1, installSecret(3))
+	if got := k.Former(); len(got) != 0 {
+		t.Errorf("got the former versions %v after an installation, want none", got)
+	}
 	wantReleases("with another release", "m_b", 2, install(k, "till", "v1", 1))
 	wantReleases("under a third ID", "m_c", 1, NoteFormer(dir, "m_b"))
 }
@@ -161,6 +168,9 @@ func TestNewIDForgetsUnnumberedFilesAndRunningOrders(t *testing.T) { // R51
 		k.ForgetFormer("m_b")
 		if err := errors.Join(err, k.Settle(succeeded)); err != nil || len(k.Current()) != 0 {
 			t.Errorf("%s: got %v and %v, want no release", name, k.Current(), err)
+		}
+		if got := k.Former(); len(got) != 1 {
+			t.Errorf("%s: got the former versions %v, want one", name, got)
 		}
 	}
 }

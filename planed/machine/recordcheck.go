@@ -117,7 +117,7 @@ func (r *Row) RecordCheck(c CheckIn, body *wire.CheckBody) Heard {
 // bodyFormat is mixed into every BodyDigest. Increment it whenever Row.copyReport starts to read another field.
 // Otherwise, an updated plane would skip a body that it had seen before the update, and miss that field.
 // A new feature of agents changes the value by itself.
-var bodyFormat = byte(14 + len(wire.AgentFeatures))
+var bodyFormat = byte(15 + len(wire.AgentFeatures))
 
 func (r *Row) copyReport(c CheckIn, b *wire.CheckBody) {
 	t, now := &r.Told, c.At.UTC()
@@ -149,6 +149,7 @@ func (r *Row) copyReport(c CheckIn, b *wire.CheckBody) {
 	t.Capacity, t.Answers = capacity(b.Capacity), answers(b.Answers)
 	t.tellSigners(b)
 	t.Releases = releases(b.Releases)
+	t.Former = releases(b.FormerReleases)
 	t.Plugins = plugins(b.Plugins)
 	if b.Facts != nil || b.Capacity != nil { // agentd collects both together, and an agent that knows no facts sends only its capacity
 		t.Facts = facts(b.Facts)

@@ -28,3 +28,14 @@ func (r *Row) RecordReleases(reported []wire.MachineRelease) bool {
 	r.Told.Releases, r.Told.Digest = heard, BodyDigest{}
 	return true
 }
+
+// VersionOnDisk returns the number of the machine's version of a release, or else of the version that it had under a former
+// ID. It returns 0 if there is neither.
+func (r *Row) VersionOnDisk(release string) int64 {
+	for _, v := range slices.Concat(r.Told.Releases, r.Told.Former) {
+		if v.Name == release {
+			return v.Number
+		}
+	}
+	return 0
+}

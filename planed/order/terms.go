@@ -36,7 +36,7 @@ type Terms struct {
 	ReleaseSince int64             `json:"release_since,omitempty"` // see Release.Since
 	Rank         Rank              `json:"rank,omitempty"`          // set only for a release
 	HadRelease   bool              `json:"had_release,omitempty"`   // the machine had a version of the release at the submission
-	// Repeats means that the machine already had this version when the order was submitted.
+	// Repeats means that the machine already had this version when the order was submitted, possibly under a former ID.
 	Repeats bool `json:"repeats,omitempty"`
 	// Basis holds the facts that a release order was signed for. It is nil if an older fleet submitted the order, or an
 	// older planed rewrote it.

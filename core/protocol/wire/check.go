@@ -164,6 +164,9 @@ type CheckBody struct {
 	Facts map[string]string `json:"facts,omitempty"`
 	// Releases has the machine's current versions, sorted by name. It omits removed releases.
 	Releases []MachineRelease `json:"releases,omitempty"`
+	// FormerReleases has the versions that the device forgot when it got a new ID, until it installs those releases again (R51).
+	// Only their marks are set.
+	FormerReleases []MachineRelease `json:"former_releases,omitempty"`
 	// Plugins has the plugins of vendors that the running agent has, sorted by name.
 	Plugins []MachinePlugin `json:"plugins,omitempty"`
 }

@@ -289,6 +289,8 @@ type ReleaseMachine struct {
 	Name     string           `json:"name"`
 	Presence string           `json:"presence"`
 	Has      []MachineRelease `json:"has,omitempty"`
+	// Former is the machine's CheckBody.FormerReleases.
+	Former []MachineRelease `json:"former,omitempty"`
 	// Orders has, for each version of a release that the machine does not have yet, its latest order. It omits replaced
 	// orders, those up to one that has succeeded, and those of another person who may not cancel the machine's orders.
 	Orders []OrderRecord `json:"orders,omitempty"`

@@ -190,10 +190,9 @@ func (n *submission) storeVersion(o *order.Order, events []audit.Event) error {
 	}
 	o.Terms.ReleaseSince = n.since
 	o.Terms.Rank = order.RankOf(n.by, o)
-	o.Terms.HadRelease = slices.ContainsFunc(n.rows[o.Machine].Told.Releases, func(r wire.MachineRelease) bool { return r.Name == o.Terms.Release.Name })
-	o.Terms.Repeats = slices.ContainsFunc(n.rows[o.Machine].Told.Releases, func(r wire.MachineRelease) bool {
-		return r.Name == o.Terms.Release.Name && r.Number == o.Terms.Release.Number
-	})
+	onDisk := n.rows[o.Machine].VersionOnDisk(o.Terms.Release.Name)
+	o.Terms.HadRelease = onDisk != 0
+	o.Terms.Repeats = onDisk == o.Terms.Release.Number
 	if o.Terms.Basis != nil && n.About != nil && n.About.Ring != nil {
 		o.Terms.Selector = releasestate.SelectorFor(n.About.Ring.Scopes, n.rows[o.Machine].Labels, o.Terms.Basis.Urgent)
 	}

@@ -21,7 +21,7 @@ const newFor = 24 * time.Hour
 // so is one whose order was signed during its setup. For the others, two of these must hold: it has no other release,
 // it was admitted less than a day ago, and the release is older than the machine.
 func (r *Release) IsSettingUp(m *Machine) bool {
-	if m.Installed(r.Name).Version != "" {
+	if r.VersionOn(m).Version != "" {
 		return false
 	}
 	beganSetUp := func(o wire.OrderRecord) bool { return IsOrderOf(o, r.Name) && o.Basis != nil && o.Basis.SetUp }
@@ -76,10 +76,10 @@ func (r *Release) FrozenAt(m *Machine) *Revision {
 	return r.GoodVersionOn(m)
 }
 
-// GoodVersionOn returns the version that is installed on a machine. It returns nil if that version is not good, or is
+// GoodVersionOn returns the revision for VersionOn. It returns nil if that version is not good, or is
 // below the release's Floor.
 func (r *Release) GoodVersionOn(m *Machine) *Revision {
-	number := m.Installed(r.Name).Number
+	number := r.VersionOn(m).Number
 	installed := slices.DeleteFunc(slices.Clone(r.Revisions), func(v *Revision) bool { return v.Mark().Number != number || !IsGood(v) })
 	if len(installed) == 0 || number < r.Floor() {
 		return nil

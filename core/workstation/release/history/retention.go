@@ -28,7 +28,7 @@ func (r *Release) onMachines() (list []*Revision) {
 	marks := map[int64]bool{}
 	frozen := map[*Revision]bool{} // a frozen machine may belong to its version only by a promotion
 	for _, m := range r.Machines {
-		marks[m.Installed(r.Name).Number] = true
+		marks[r.VersionOn(m).Number] = true
 		frozen[r.FrozenAt(m)] = true
 	}
 	for _, v := range r.Revisions {

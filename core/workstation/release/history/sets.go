@@ -20,12 +20,12 @@ func (r *Release) SetsFor(v *Revision, m *Machine) []*Revision {
 	if m != nil {
 		has = m.Installed(r.Name)
 	}
-	inherits := m != nil && r.InheritedVersion(m) != ""
+	inherits := m != nil && (r.InheritedVersion(m) != "" || r.FormerVersion(m).Number != 0)
 	for _, other := range r.Revisions {
 		if other.Removes() {
 			break
 		}
-		// A machine that replaces a frozen one installs an old version, but must still get the current secret.
+		// A frozen machine's replacement, or a device with a new ID, installs an old version but needs the current secret.
 		isCurrent := inherits && other.Entries > v.Entries && IsGood(other) && other.Selects(m)
 		if isCurrent || other.suppliesEntries(v, has) {
 			sources = append(sources, other)

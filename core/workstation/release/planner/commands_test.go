@@ -351,6 +351,8 @@ func (tm *team) changeMachines(c command) {
 			for i := range m.Report.Has {
 				m.Report.Has[i].Unhealthy = c.verb == "crash"
 			}
+		case "readmit":
+			m.Report = wire.ReleaseMachine{Rings: true, Former: m.Report.Has}
 		case "stop-check":
 			m.Report.Has[0].CheckStopped = true
 		case "other-release":

@@ -126,10 +126,16 @@ func (p *Planner) Decide(m *history.Machine) (decisions []Decision) {
 
 // ordersFor returns the orders that a machine lacks.
 func (p *Planner) ordersFor(m MachineState) (orders []Decision) {
-	if m.Lacks && p.mayOrder(m) && !p.awaitsUnsentRollback(m.Machine) {
+	if m.Lacks && p.mayOrder(m) && !p.awaitsUnsentRollback(m.Machine) && !p.wouldDowngrade(m) {
 		orders = append(orders, Decision{Action: Installs, Reason: Behind, Version: m.Target})
 	}
-	if v := cmp.Or(m.current(), p.keptMeanwhile(m)); v != nil {
+	switch v := cmp.Or(m.current(), p.keptMeanwhile(m)); {
+	case v == nil:
+	case m.Has.Number == 0: // v is its former version
+		if p.mustReinstall(m, v) {
+			orders = append(orders, Decision{Action: Installs, Reason: Behind, Version: v})
+		}
+	default:
 		if action, reason := p.decideRepair(m, v); action != Unchanged {
 			orders = append(orders, Decision{Action: action, Reason: reason, Version: v})
 		}
@@ -165,7 +171,7 @@ func (p *Planner) outdatedHotfix(m MachineState) *history.Revision {
 // new version is unhealthy. An urgent repair, such as a new secret, can then reinstall that version instead of waiting
 // for the update. It returns nil if no update is delayed, or if the installed version cannot be installed again.
 func (p *Planner) keptMeanwhile(m MachineState) *history.Revision {
-	isBehind := m.Target != nil && m.Target.Content != nil && m.Has.Number < m.Target.Mark().Number
+	isBehind := m.Target != nil && m.Target.Content != nil && p.r.VersionOn(m.Machine).Number < m.Target.Mark().Number
 	if !isBehind || !m.Report.Rings {
 		return nil
 	}

@@ -9,6 +9,7 @@ import (
 	"fleet.example/fleet/core/fault/tooold"
 	"fleet.example/fleet/core/protocol/releasestate"
 	"fleet.example/fleet/core/text/naming"
+	"fleet.example/fleet/core/text/phrase"
 	"fleet.example/fleet/core/workstation/batch/orderspec"
 	"fleet.example/fleet/core/workstation/release/history"
 )
@@ -39,8 +40,12 @@ func Diagnose(r *history.Release, sets Sets, sum *Summary) {
 			shown.ForeignEntry = move.Left
 			shown.Why = "still has the per-machine file " + move.Left
 		}
+		needsFrozenVersion := r.InheritedVersion(m.Machine) != "" || (m.frozen && r.FormerVersion(m.Machine).Number != 0)
 		switch {
-		case r.InheritedVersion(m.Machine) != "" && r.FrozenAt(m.Machine) == nil && !shown.OnItsWay:
+		case p.wouldDowngrade(m):
+			shown.Obstacle = errDowngrade(r, m)
+			shown.Why = "ran the later version " + phrase.Clean(r.FormerVersion(m.Machine).Version) + " under its former ID"
+		case needsFrozenVersion && r.FrozenAt(m.Machine) == nil && !shown.OnItsWay:
 			shown.Obstacle = errFrozenEmpty(r, m.Machine)
 		case missesCopy(r, m) && !shown.OnItsWay:
 			shown.Obstacle = fault.Of(tooold.Agent(m.DisplayName(), "to get the per-machine file for its new label or name"))

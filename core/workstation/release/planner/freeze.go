@@ -71,9 +71,10 @@ func (d *Delivery) RecordFrozen(r *history.Release, frozen []*history.Machine) e
 }
 
 // hasLabelWindow reports whether a machine's fleet.window label would apply to this order. It does not for repairs,
-// removals or the initial setup. The caller checks for --window.
+// removals, the initial setup or a device's former version. The caller checks for --window.
 func (d *Delivery) hasLabelWindow(r *history.Release, m *history.Machine) bool {
-	return d.ChangesVersion() && !r.IsSettingUp(m)
+	reinstalls := r.FormerVersion(m) == d.Version.Mark()
+	return d.ChangesVersion() && !r.IsSettingUp(m) && !reinstalls
 }
 
 // TakesLabelWindow reports whether a machine's order uses the window from its fleet.window label, if it has one. The
@@ -150,7 +151,7 @@ func (p *Preview) AddExceptions(r *history.Release, d *Delivery) {
 
 // FrozenEffect returns the preview's entry for a machine that gets no order because it is frozen.
 func FrozenEffect(m *history.Machine, release string) Effect {
-	version := cmp.Or(m.Installed(release).Version, m.Labels[releasestate.FrozenAtPrefix+release], "no version")
+	version := cmp.Or(m.Installed(release).Version, m.Labels[releasestate.FrozenAtPrefix+release], phrase.Clean(m.Forgotten(release).Version), "no version")
 	return Effect{Action: Skipped, Reason: "frozen at " + version}
 }
 

@@ -70,7 +70,7 @@ func stateOf(r *history.Release, m *history.Machine, a history.Assignment) Machi
 	s := MachineState{m, versions.Of(has, m.Report.Orders), a, has, lost, r.IsFrozen(m)}
 	s.Renew = s.Renew || s.wasDeferred()
 	if s.frozen {
-		s.Lacks = s.Lacks && r.FrozenAt(m) != nil // only a replacement machine can be missing the version that it is frozen at
+		s.Lacks = s.Lacks && r.FrozenAt(m) != nil // only a machine with a new ID can be missing the version that it is frozen at
 		s.Renew = false
 	}
 	installed := r.Revision(has.Number)

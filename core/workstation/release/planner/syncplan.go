@@ -99,6 +99,11 @@ func (p *Planner) Sync() (plan SyncPlan, _ error) {
 		return plan, err
 	}
 	plan.Concerned = slices.DeleteFunc(machines, func(m MachineState) bool { return !p.Concerns(m.Machine) })
+	for _, m := range plan.Concerned {
+		if p.wouldDowngrade(m) {
+			plan.miss(m.Machine, errDowngrade(r, m))
+		}
+	}
 	hasTarget := func(m MachineState) bool { return m.Target != nil }
 	plan.NoGood = len(plan.Concerned) > 0 && len(batches) == 0 && !slices.ContainsFunc(plan.Concerned, hasTarget)
 	// An order to leave the release carries the number of the installed version, not a new one, so that the machine can
@@ -233,6 +238,8 @@ func (p *Planner) whySkipped(m MachineState) Effect {
 	switch {
 	case len(p.ordersFor(m)) > 0:
 		return Effect{Action: Skipped, Reason: "an error prevents creating its order"}
+	case p.wouldDowngrade(m):
+		return Effect{Action: Skipped, Reason: "ran a later version under its former ID"}
 	case p.Moves[m.ID].Holds:
 		return Effect{Action: Skipped, Reason: "still has the per-machine file " + p.Moves[m.ID].Left}
 	case m.ShownState() == releasestate.Frozen:

@@ -56,7 +56,7 @@ func isUsable(r *history.Release, v *history.Revision) bool {
 func missingNumbers(r *history.Release) (numbers []int64) {
 	for _, m := range r.Machines {
 		has := m.Installed(r.Name)
-		numbers = append(numbers, has.Number, has.Entry)
+		numbers = append(numbers, has.Number, has.Entry, m.Forgotten(r.Name).Number)
 		for _, o := range m.Report.Orders {
 			if history.IsOrderOf(o, r.Name) && releasestate.IsOpen(&o) {
 				numbers = append(numbers, o.Release.Number)

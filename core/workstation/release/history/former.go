@@ -1,0 +1,41 @@
+package history
+
+import (
+	"cmp"
+
+	"fleet.example/fleet/core/protocol/wire"
+)
+
+// A device that gets a new ID forgets the versions that came with a per-machine file (R51), but still runs their software.
+// It counts as missing the release, so that it gets its new file. It does not count as empty: its freeze and its window
+// apply, and catching up does not downgrade it.
+
+// Forgotten returns the version of a release that the machine reports from its former ID. Its number is 0 if there is none.
+func (m *Machine) Forgotten(release string) wire.ReleaseMark {
+	for _, former := range m.Report.Former {
+		if former.Name == release && m.Installed(release).Number == 0 {
+			return former.ReleaseMark
+		}
+	}
+	return wire.ReleaseMark{}
+}
+
+// FormerVersion is like Machine.Forgotten, but returns no version for a device that has a new job: it replaces a frozen
+// machine, or its version is known not to select it any more, as after a move to another customer's ring.
+func (r *Release) FormerVersion(m *Machine) wire.ReleaseMark {
+	former := m.Forgotten(r.Name)
+	if former.Number == 0 || m.replacesFrozen() {
+		return wire.ReleaseMark{}
+	}
+
+	stillSelects := func(v *Revision) bool { return v.Mark().Number == former.Number && v.Selects(m) }
+	if r.Revision(former.Number) != nil && Find(r.Revisions, stillSelects) == nil {
+		return wire.ReleaseMark{}
+	}
+	return former
+}
+
+// VersionOn returns the version whose software the machine runs: the installed one, or else its FormerVersion.
+func (r *Release) VersionOn(m *Machine) wire.ReleaseMark {
+	return cmp.Or(m.Installed(r.Name).ReleaseMark, r.FormerVersion(m))
+}
