@@ -104,7 +104,8 @@ func (e *Entry) inLine(now time.Time) bool {
 //   - An order that repairs waits for no other order, and holds none back. A relayed connection is such an order, and no blocker
 //     holds it either.
 //   - An order that a vendor's blocker holds lets maintenance of the agent go first.
-//   - An agent update that waits only for sessions lets releases go first.
+//   - An agent update that waits only for sessions lets commands and releases go first (see passesUpdate).
+//   - An agent update that does not wait for sessions still runs beside no other order.
 //   - An order whose time has not come holds none back, except as in keepFirstSequence. Neither does one
 //     that waits for a later version (see Arrange).
 func Next(queue []Entry, c Claim, now time.Time) int {
@@ -141,16 +142,17 @@ func (e *Entry) isDelayed(c Claim, now time.Time) bool {
 
 // occupancy is what a machine's sessions and earlier orders are using.
 type occupancy struct {
-	workspaces         map[Digest]bool
-	active             bool // a session or an order is running
-	exclusive          bool // an order that must run alone is running
-	turn               bool // an order that runs in turn must wait
-	turnExceptReleases bool // like turn, but releases may pass
+	workspaces    map[Digest]bool
+	sessions      bool // the machine is not idle
+	orders        bool // an order is running
+	exclusive     bool // an order that excludes others is running
+	turn          bool // an order that runs in turn must wait
+	waitingUpdate bool // like turn, but see passesUpdate
 }
 
 // occupancyOf accounts for the machine's sessions and claimed orders.
 func occupancyOf(queue []Entry, c Claim, now time.Time) occupancy {
-	used := occupancy{workspaces: map[Digest]bool{}, active: !c.Idle}
+	used := occupancy{workspaces: map[Digest]bool{}, sessions: !c.Idle}
 	for _, d := range c.Busy {
 		used.workspaces[d] = true
 	}
@@ -162,8 +164,8 @@ func occupancyOf(queue []Entry, c Claim, now time.Time) occupancy {
 		if !e.Claimed || c.Lacks(e) || e.Terms.Relay {
 			continue
 		}
-		used.active = true
-		used.exclusive = used.exclusive || e.Alone
+		used.orders = true
+		used.exclusive = used.exclusive || e.excludesOrders()
 		if e.inLine(now) {
 			used.workspaces[e.WorkspaceDigest] = true
 		}
@@ -176,21 +178,31 @@ func (used occupancy) blocks(e *Entry) bool {
 	switch {
 	case e.Terms.Repair:
 		return false
-	case used.exclusive, e.Alone && used.active:
+	case used.exclusive, e.excludesOrders() && used.orders, e.Alone && used.sessions:
 		return true
 	case e.WorkspaceDigest != Digest{} && used.workspaces[e.WorkspaceDigest]:
 		return true
 	}
-	turnTaken := used.turn || (used.turnExceptReleases && e.Terms.Release == nil)
+	turnTaken := used.turn || (used.waitingUpdate && !e.passesUpdate())
 	return !e.Claimed && e.Terms.InTurn && turnTaken
 }
 
+// excludesOrders reports whether the order needs a machine on which no other order is running.
+func (e *Entry) excludesOrders() bool { return e.Alone || e.Terms.Kind == wire.KindUpdate }
+
+// passesUpdate reports whether the order may start before an earlier agent update that waits only for sessions (R42).
+// A rollback must not, because it is meant to undo that update. The plane cannot tell a rollback from other upkeep, or
+// from an order without a kind.
+func (e *Entry) passesUpdate() bool {
+	return e.Terms.Release != nil || e.Terms.Kind == wire.KindRun || e.Terms.Kind == wire.KindSigners
+}
+
 // takeTurn makes later orders wait behind e, which cannot start yet. The exception is an agent update that is waiting
-// only for sessions to end: a forgotten shell can delay it for weeks, so releases may pass it.
+// only for sessions to end: a forgotten shell can delay it for weeks, so most orders may pass it.
 func (used *occupancy) takeTurn(e *Entry, c Claim, now time.Time) {
 	awaitsSessions := !e.Claimed && e.Alone && !c.Idle && !e.isDelayed(c, now)
 	if e.Terms.Kind == wire.KindUpdate && awaitsSessions {
-		used.turnExceptReleases = true
+		used.waitingUpdate = true
 		return
 	}
 	used.turn = true

@@ -18,8 +18,13 @@ func ruledQueue(list string) []Entry {
 		e.WorkspaceDigest = Digest{} // queue takes each unknown word for a workspace
 		e.Terms.InTurn = slices.Contains(words, "turn")
 		e.Terms.Repair = slices.Contains(words, "repair")
-		if slices.Contains(words, "update") {
-			e.Terms.Kind = wire.KindUpdate
+		for _, kind := range []string{wire.KindUpdate, wire.KindUpkeep, wire.KindRun, wire.KindSigners} {
+			if slices.Contains(words, kind) {
+				e.Terms.Kind = kind
+			}
+		}
+		if slices.Contains(words, "release") {
+			e.Terms.Release = &wire.ReleaseMark{Name: "till", Version: "v1", Number: 1}
 		}
 		e.Small = slices.Contains(words, "small")
 		e.FreesPlaceSoon = !slices.Contains(words, "slow")
@@ -149,32 +154,39 @@ func TestOrderWaitsForRebootForTenMinutes(t *testing.T) {
 	}
 }
 
-func TestReleasePassesUpdateThatWaitsForShell(t *testing.T) {
+func TestOrdersPassUpdateThatWaitsForShell(t *testing.T) { // R42
 	for _, c := range []struct {
-		queue   string
-		idle    bool
-		release bool // the last order is a release
-		want    int
+		name, queue string
+		idle        bool
+		want        int
 	}{
-		{"alone turn update,turn", false, true, 1},
-		{"alone turn update,turn", true, true, 0},
-		{"alone turn update,turn", false, false, -1},
-		{"alone turn,turn", false, true, -1},
-		{"alone turn update paced,turn", false, true, -1},
-		{"alone turn update,turn,turn", false, true, -1},
+		{"a release passes", "alone turn update,turn release", false, 1},
+		{"a command passes", "alone turn update,turn run", false, 1},
+		{"a new signer passes", "alone turn update,turn signers", false, 1},
+		{"commands keep their order", "alone turn update,turn run,turn run", false, 1},
+		{"an idle machine updates first", "alone turn update,turn run", true, 0},
+		{"a rollback waits", "alone turn update,turn upkeep", false, -1},
+		{"an order without a kind waits", "alone turn update,turn", false, -1},
+		{"nothing passes the rollback", "alone turn update,turn upkeep,turn release", false, -1},
+		{"nothing passes a reboot", "alone turn run,turn release", false, -1},
+		{"nothing passes a paced update", "alone turn update paced,turn release", false, -1},
+		{"--now starts beside a shell", "turn update", false, 0},
+		{"--now waits for a repair", "claimed repair,turn update", false, -1},
+		{"--now holds back other orders", "claimed turn update,plain", false, -1},
 	} {
-		q := ruledQueue(c.queue)
-		last := &q[len(q)-1]
-		if c.release {
-			last.Terms.Release = &wire.ReleaseMark{Name: "till", Version: "v1", Number: 1}
-		}
-		claim := Claim{Idle: c.idle}
-		if got := Next(q, claim, now); got != c.want {
-			t.Errorf("%+v: entry %d is next", c, got)
-		}
-		Remember(q, claim, now)
-		if waits := behind(q, last, now); waits != (c.want != 1) {
-			t.Errorf("%+v: the last order is shown as waiting: %v", c, waits)
-		}
+		t.Run(c.name, func(t *testing.T) {
+			q := ruledQueue(c.queue)
+			claim := holding(q, "")
+			claim.Idle = c.idle
+			if got := Next(q, claim, now); got != c.want {
+				t.Errorf("got entry %d, want %d", got, c.want)
+			}
+
+			Remember(q, claim, now)
+			last := len(q) - 1
+			if got, want := behind(q, &q[last], now), c.want != last; got != want {
+				t.Errorf("the last order is shown as waiting: got %t, want %t", got, want)
+			}
+		})
 	}
 }

@@ -101,12 +101,12 @@ func (e *Entry) precedes(own *Entry, now time.Time) bool {
 	if own.Terms.Repair || e.Terms.Relay || e.Number == own.Number {
 		return false
 	}
-	if !e.Claimed && e.Terms.Kind == wire.KindUpdate && e.Terms.AwaitsIdle && own.Terms.Release != nil {
+	if !e.Claimed && e.Terms.Kind == wire.KindUpdate && e.Terms.AwaitsIdle && own.passesUpdate() {
 		return false // see occupancy.takeTurn
 	}
 	sameLine := own.Terms.InTurn || (own.WorkspaceDigest != Digest{} && e.WorkspaceDigest == own.WorkspaceDigest)
 	before := e.inLine(now) && (e.Claimed || cmp.Or(e.Turn, e.Number) < cmp.Or(own.Turn, own.Number))
-	excludes := e.Claimed && (e.Alone || own.Alone)
+	excludes := e.Claimed && (e.excludesOrders() || own.excludesOrders())
 	return (sameLine && before) || excludes
 }
 
