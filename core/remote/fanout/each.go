@@ -231,11 +231,12 @@ func (s *Selection) printSummary(c *command.Call, left Left, machines int) {
 // "order" has the indexes of the machines, in the sequence in which they start.
 //
 // It returns the machines that have no link, or for which do() has failed with fault.Unreachable. They have no result
-// yet. If failures have ended the command, it reports them as not begun instead.
-func (s *Selection) WhereReached(ctx context.Context, report *Report, order []int, do Do) (unreached []int) {
+// yet. If failures have ended the command, it reports them as not begun instead. It also returns how many failures count
+// toward --max-failed.
+func (s *Selection) WhereReached(ctx context.Context, report *Report, order []int, do Do) (unreached []int, failures int) {
 	r := s.newRun(report, do)
 	r.pacer.gradual = !s.ParallelGiven
 	r.returnsUnreached = true
 	r.run(ctx, order)
-	return r.unreached
+	return r.unreached, r.pacer.failed
 }

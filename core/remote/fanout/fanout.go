@@ -86,6 +86,9 @@ type Spec struct {
 	// Previews means that the command implements --dry-run itself. Each and Over then call the Do function in a
 	// dry run too, and that function must not change anything.
 	Previews bool
+	// Untried, if set, reports whether an error means that the work was not tried on a machine. The machine is reported as
+	// failed, but is not a canary, and does not count toward --max-failed.
+	Untried func(error) bool
 	// FailureExit, if not 0, replaces the exit code of failures, as in command.Command.
 	FailureExit int
 }

@@ -8,7 +8,7 @@ type verdict int
 const (
 	succeeded verdict = iota
 	failed
-	uncounted // the machine was not reached, or its work was cancelled
+	uncounted // the machine was not reached or not tried, or its work was cancelled
 )
 
 // pacer decides when the work on each machine starts. It is the only pacer of the workstation. The plane paces orders

@@ -16,8 +16,8 @@ import (
 	"fleet.example/fleet/core/workstation/lookup"
 )
 
-// Each letter of a case is a machine: it succeeds (s), fails (f), is unreachable (u) or has no link (n). The work on
-// each takes one second.
+// Each letter of a case is a machine: it succeeds (s), fails (f), is unreachable (u), is disabled (d) or has no link (n).
+// The work on each takes one second.
 func TestPartOverSSHKeepsItsPace(t *testing.T) {
 	for _, c := range []struct {
 		machines  string
@@ -32,6 +32,9 @@ func TestPartOverSSHKeepsItsPace(t *testing.T) {
 		{machines: "nfsss", canary: 2, tried: 2, ordered: 0, seconds: 1},
 		{machines: "sfsn", canary: 1, tried: 3, ordered: 1, seconds: 2},
 		{machines: "fsssn", maxFailed: 1, tried: 1, ordered: 0, seconds: 1},
+		{machines: "dsssn", canary: 1, tried: 4, ordered: 1, seconds: 3},
+		{machines: "dfssn", canary: 1, tried: 2, ordered: 0, seconds: 2},
+		{machines: "ddsn", maxFailed: 1, tried: 3, ordered: 1, seconds: 3},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			var machines []lookup.Machine
@@ -51,13 +54,17 @@ func TestPartOverSSHKeepsItsPace(t *testing.T) {
 				tried++
 				mu.Unlock()
 				<-time.After(time.Second)
-				return Outcome{}, map[string]error{"f": io.EOF, "u": fault.New(fault.Unreachable, "down", "down")}[o.Name]
+				return Outcome{}, map[string]error{"f": io.EOF, "d": io.ErrClosedPipe, "u": fault.New(fault.Unreachable, "down", "down")}[o.Name]
 			}
 			call := &command.Call{Stdout: command.NewText(io.Discard), Stderr: command.NewText(io.Discard), Getenv: func(string) string { return "" }}
 			report := NewReport(factory.CallOf(call), machines, Layout{})
 			selection := &Selection{Pace: Pace{Parallel: 8, MaxFailed: c.maxFailed, Canary: c.canary}}
+			selection.Spec.Untried = func(err error) bool { return err == io.ErrClosedPipe }
 			began := time.Now()
-			unreached := selection.WhereReached(t.Context(), report, order, do)
+			unreached, failures := selection.WhereReached(t.Context(), report, order, do)
+			if want := strings.Count(c.machines, "f"); failures != want {
+				t.Errorf("%+v: got %d failures, want %d", c, failures, want)
+			}
 			sum := report.Counts()
 			took := int(time.Since(began).Seconds())
 			if tried != c.tried || len(unreached) != c.ordered || took != c.seconds || sum.OK+sum.Failed+sum.NotBegun+len(unreached) != len(machines) {

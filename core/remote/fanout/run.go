@@ -104,6 +104,8 @@ func (r *run) work(ctx, within context.Context, i int) verdict {
 		return succeeded
 	case doc.Status == wire.StatusNotBegun:
 		return uncounted
+	case r.sel.Spec.Untried != nil && r.sel.Spec.Untried(err):
+		return uncounted
 	}
 	return failed
 }

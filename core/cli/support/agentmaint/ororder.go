@@ -37,10 +37,11 @@ type orOrder struct {
 
 	client *batchcmd.Client
 	rows   map[string]wire.Machine // by ID
-	// awaitsAlone holds the machines that have a waiting order marked to run alone, which may be an earlier update.
-	awaitsAlone map[string]bool
-	window      orderspec.Work // holds only the expiry time
-	kind        string         // the Order.Kind of the jobs
+	// awaitsUpdate holds the machines that have a waiting update. An order that runs alone counts too, because older
+	// programs do not record an order's kind.
+	awaitsUpdate map[string]bool
+	window       orderspec.Work // holds only the expiry time
+	kind         string         // the Order.Kind of the jobs
 }
 
 // run makes the change. It calls "selected" to get the machines once r.client is open.
@@ -98,17 +99,17 @@ func (r *orOrder) findMachine(ctx context.Context, c *factory.Call, word string)
 	return r.client.FindMachine(ctx, c, word)
 }
 
-// findWaiting fills in awaitsAlone. It asks the plane only if some machine appears to need no order but has waiting
+// findWaiting fills in awaitsUpdate. It asks the plane only if some machine appears to need no order but has waiting
 // orders.
 func (r *orOrder) findWaiting(ctx context.Context) error {
-	r.awaitsAlone = map[string]bool{}
+	r.awaitsUpdate = map[string]bool{}
 	for _, m := range r.rows {
 		if order, _ := r.change.AsOrder(m.Agent); order.Needless == "" || m.Orders.Waiting == 0 {
 			continue
 		}
 		return r.client.Results.EachOrder(ctx, wire.OrderFilter{State: wire.OrderWaiting}, func(o wire.OrderRecord, _ int) error {
-			if _, selected := r.rows[o.Machine]; selected && o.Alone {
-				r.awaitsAlone[o.Machine] = true
+			if _, selected := r.rows[o.Machine]; selected && (o.Alone || o.Kind == wire.KindUpdate) {
+				r.awaitsUpdate[o.Machine] = true
 			}
 			return nil
 		})
@@ -125,7 +126,7 @@ func (r *orOrder) orderFor(id string) (Order, error) {
 		return order, fault.New(fault.Refused, "never_checked", "the machine has never checked in, so its agent version is unknown").
 			WithHint("fleet wait %s --for present", command.Quote(m.Name))
 	}
-	if order.Replaces != "" && r.awaitsAlone[id] {
+	if order.Replaces != "" && r.awaitsUpdate[id] {
 		order.Needless = ""
 	}
 	return order, err
@@ -166,12 +167,11 @@ func (r *orOrder) carryOut(ctx context.Context, machines []lookup.Machine) error
 	if !r.onlyUnlinked {
 		reaching = sudo.Quietly(reaching) // an order needs no password
 	}
-	unreached := r.sel.WhereReached(reaching, report, r.presentFirst(machines), r.overSSH)
+	unreached, failedOverSSH := r.sel.WhereReached(reaching, report, r.presentFirst(machines), r.overSSH)
 	report.Flush()
 	if ctx.Err() != nil {
 		return ctx.Err()
 	}
-	failedOverSSH := report.Counts().Failed
 	jobs := r.jobsFor(report, machines, unreached)
 	report.Flush()
 	id := ""
