@@ -200,6 +200,7 @@ func (a *Agent) Status() wire.AgentStatus {
 		s.Artifact = id
 	}
 	s.Blockers, s.Probed = a.probes.Blockers()
+	s.FailedProbes = a.probes.FailedProbes()
 	if l := a.loop.Load(); l != nil {
 		s.LastCheck = l.Status()
 	}

@@ -21,6 +21,7 @@ import (
 type updateOptions struct {
 	signedBy    string
 	noDowngrade bool
+	now         bool
 	overwrite   bool
 	stayUp      time.Duration
 	losses      artifact.Losses
@@ -38,9 +39,11 @@ bundle installs the older version. The command rejects a bundle if one of this m
 plugins is missing from it or has an older version there.
 
 While sessions are running, the update is deferred (exit code 8). The command can run as an
-order; its own session does not count.`,
+order; its own session does not count. With --now, no session defers the update, and the command
+waits up to 30 minutes for other orders and workspace scripts.`,
 		Flags: command.JSONFlags(false).With(
 			command.String(&opts.signedBy, "signed-by", "", "trust the public `KEY` for this update, instead of the keys that the machine trusts"),
+			command.Bool(&opts.now, "now", "do not wait for sessions; they keep running"),
 			command.Bool(&opts.noDowngrade, "no-downgrade", "reject a version that is older than the running one"),
 			command.Strings(&opts.losses.Remove, "remove-plugin", "accept a bundle without the plugin `KIND-NAME`"),
 			command.Strings(&opts.losses.Downgrade, "downgrade-plugin", "accept an older version of the plugin `KIND-NAME`"),
@@ -55,6 +58,10 @@ func (opts *updateOptions) run(ctx context.Context, c *command.Call, d agentpath
 	}
 	args := append(opts.losses.Args(), "--artifact-signers", filepath.Join(d.Data, enroll.SignersFile), "--overwrite-service-files="+strconv.FormatBool(opts.overwrite),
 		"--signed-by", opts.signedBy, "--no-downgrade="+strconv.FormatBool(opts.noDowngrade), "--stay-up", opts.stayUp.String(), "update", c.Arg(0))
+	if opts.now {
+		args = slices.Insert(args, 0, "--now")
+	}
+
 	doc, err := maintain(ctx, c, d, args...)
 	return c.Show(doc, err, func() error {
 		words := "updated to"

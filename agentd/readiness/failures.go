@@ -11,9 +11,6 @@ import (
 )
 
 const (
-	// codeProbeFailed is the code of the blocker that shows failed probes. It does not hold orders, because an order
-	// may be the only way to repair the probe.
-	codeProbeFailed = "probe_failed"
 	// allProbes stands for the name of a probe if agentd-probes itself has failed.
 	allProbes = ""
 	// maxFailureDetail is the maximum length of the blocker's text, in bytes.
@@ -66,6 +63,15 @@ func (f *failures) blockers() []wire.Blocker {
 	}
 	detail := strings.Join(reasons, "; ")
 	detail = strings.ToValidUTF8(detail[:min(len(detail), maxFailureDetail)], "")
-	return []wire.Blocker{{Code: codeProbeFailed, Severity: severity, Detail: detail,
+	return []wire.Blocker{{Code: wire.CodeProbeFailed, Severity: severity, Detail: detail,
 		Remedy: "repair or remove the probe, then run fleet probe MACHINE; orders can still start in the meantime"}}
+}
+
+// FailedProbes returns the sorted names of the probes that failed in the last run.
+func (k *Keeper) FailedProbes() []string {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+
+	names := slices.Sorted(maps.Keys(k.failures.errors))
+	return slices.DeleteFunc(names, func(name string) bool { return name == allProbes })
 }

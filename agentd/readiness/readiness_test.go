@@ -55,7 +55,7 @@ func TestFailedProbesDoNotMeanReady(t *testing.T) { // R15
 		k, _, _ := keeper(t, script)
 		k.probe(t.Context())
 		blockers, probed := k.Blockers()
-		if !probed || len(blockers) != 1 || blockers[0].Code != codeProbeFailed || !blockers[0].Blocks() || wire.HoldsOrders(blockers[0].Code) {
+		if !probed || len(blockers) != 1 || blockers[0].Code != wire.CodeProbeFailed || !blockers[0].Blocks() || wire.HoldsOrders(blockers[0].Code) {
 			t.Errorf("%s: probed %v, %+v", name, probed, blockers)
 		}
 	}
@@ -113,7 +113,7 @@ func TestFailedProbeKeepsItsLastResult(t *testing.T) { // R30
 		write(script)
 		k.probe(t.Context())
 		blockers, _ := k.Blockers()
-		if got := codes(k); !slices.Equal(got, []string{"linger_disabled", codeProbeFailed}) || blockers[1].Blocks() || *changed != 2 {
+		if got := codes(k); !slices.Equal(got, []string{"linger_disabled", wire.CodeProbeFailed}) || blockers[1].Blocks() || *changed != 2 {
 			t.Fatalf("%s: %+v, %d changes", script, blockers, *changed)
 		}
 	}
@@ -129,7 +129,7 @@ func TestFindingsCountBesideFailedProbe(t *testing.T) { // R30
 		`{"name":"host","ok":true,"findings":[{"code":"disk_floor"}]}]}'`)
 	k.probe(t.Context())
 	blockers, _ := k.Blockers()
-	if !slices.Equal(codes(k), []string{"disk_floor", codeProbeFailed}) || blockers[1].Detail != "the probe gpu failed: no driver" {
+	if !slices.Equal(codes(k), []string{"disk_floor", wire.CodeProbeFailed}) || blockers[1].Detail != "the probe gpu failed: no driver" {
 		t.Errorf("Blockers: got %+v, want disk_floor and the failed gpu probe", blockers)
 	}
 }

@@ -20,6 +20,7 @@ import (
 
 type updateOptions struct {
 	wait       bool
+	now        bool
 	yes        bool
 	overwrite  bool
 	timeout    time.Duration
@@ -53,11 +54,14 @@ func updateCommand(b installenv.Build) *command.Command {
 		Resumes: true,
 		Help: `fleet installs the agent version that it ships with. The previous version stays on the machine
 for fleet rollback. If the new version does not check in, the machine rolls back automatically.
-The update is deferred while sessions are running on the machine; --wait waits for them to
-finish.
+
+The update is deferred while sessions, orders or workspace scripts are running on the machine;
+--wait waits for them to finish. With --now, sessions do not defer it, and they keep running.
 
 With --canary or --max-failed, a machine counts as updated only after the new version has run
-for a minute without restarting. Otherwise it rolls back.
+for a minute without restarting, and no probe that the update changed has started to fail.
+Otherwise it rolls back. A machine whose agent is stopped or disabled, or whose update is
+deferred, is reported, but is not a canary and does not count toward --max-failed.
 
 The update includes the probes and service managers that you added with fleet plugin install, in
 which case your key signs the artifact. If the machine has a plugin that is missing or older on
@@ -70,13 +74,14 @@ agent cannot check in without your edits, fleet restores them.
 --dry-run shows each machine's current and target version. If the update would downgrade a
 machine, fleet prints a warning and, on a terminal, asks for confirmation.
 
-` + agentmaint.Help + ` The orders require a depot (fleet help depot), and wait until nothing else is running on the
-machine.
+` + agentmaint.Help + ` The orders require a depot (fleet help depot), and wait for the same work. Later commands
+can run before an update that is waiting only for sessions.
 
 fleet also updates machines automatically: see fleet help updates.`,
 		Max: -1,
 		Flags: slices.Concat(command.JSONFlags(true), updateSpec.Flags(), opts.orOrder.Flags(), command.Flags{
-			command.Bool(&opts.wait, "wait", "wait until no sessions are running"),
+			command.Bool(&opts.wait, "wait", "wait for the work that defers the update"),
+			command.Bool(&opts.now, "now", "do not wait for sessions; they keep running"),
 			command.Bool(&opts.yes, "yes", "downgrade without prompting"),
 			command.Strings(&opts.losses.Remove, "remove-plugin", "remove the plugin `KIND-NAME` from the machines"),
 			command.Strings(&opts.losses.Downgrade, "downgrade-plugin", "allow an older version of the plugin `KIND-NAME`"),
@@ -112,6 +117,7 @@ func (opts *updateOptions) run(ctx context.Context, e *installenv.Env, c *factor
 
 func (opts *updateOptions) update(ctx context.Context, in *install.Env, link localstate.Link) (*wire.Install, error) {
 	in.StayUp = opts.stayUp
+	in.BesideSessions = opts.now
 	in.OverwriteServiceFiles = opts.overwrite
 	in.Losses = opts.losses
 	if !opts.wait {

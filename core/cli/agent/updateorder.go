@@ -1,6 +1,8 @@
 package agent
 
 import (
+	"cmp"
+	"context"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -35,7 +37,36 @@ func (p *updatePlan) AsOrder(agent wire.MachineAgent) (agentmaint.Order, error) 
 	order.Kind = wire.KindUpdate
 	order.Replaces = "fleet-update"
 	order.Complete = func(o *agentmaint.Order) error { return p.complete(o, agent, step) }
-	return order, agentmaint.RequireNewAgent(agent)
+	if order.Needless != "" {
+		return order, nil
+	}
+	return order, cmp.Or(agentmaint.RequireNewAgent(agent), p.checkNow(agent))
+}
+
+// checkNow returns an error if the user passed --now, and the plane or the agent cannot do that through an order. The plane
+// comes first, because an old one does not pass on the agent's feature.
+func (p *updatePlan) checkNow(agent wire.MachineAgent) error {
+	switch {
+	case p.planeRefusal != nil:
+		return p.planeRefusal
+	case p.opts.now && !slices.Contains(agent.Answers, wire.FeatureUpdateNow):
+		return tooold.Agent("", "for --now without SSH").
+			WithHint("run the update without --now; it starts once the machine's sessions have exited")
+	}
+	return nil
+}
+
+func (p *updatePlan) checkPlaneForNow(ctx context.Context) error {
+	_, client, err := p.env.Call.Factory.Connect()
+	if err != nil {
+		return err
+	}
+
+	version, err := client.Version(ctx)
+	if err == nil && !slices.Contains(version.Features, wire.FeatureUpdateNow) {
+		return tooold.Plane("for --now without SSH")
+	}
+	return err
 }
 
 func reportsPlugins(agent wire.MachineAgent) bool {
@@ -47,6 +78,10 @@ func reportsPlugins(agent wire.MachineAgent) bool {
 // This workstation has verified the artifact, so the order tells the machine which keys to trust for it. The order also
 // forbids a downgrade unless the user asked for one, because the plane could deliver it after a newer update.
 func (p *updatePlan) complete(order *agentmaint.Order, agent wire.MachineAgent, step versionStep) error {
+	if err := p.checkNow(agent); err != nil { // AsOrder does not check an order that only replaces a waiting one
+		return err
+	}
+
 	art, err := step.to.Signed()
 	if err != nil {
 		return err
@@ -63,6 +98,9 @@ func (p *updatePlan) complete(order *agentmaint.Order, agent wire.MachineAgent, 
 	if p.opts.overwrite {
 		args = append(args, "--overwrite-service-files")
 	}
+	if p.opts.now {
+		args = append(args, "--now")
+	}
 	if reportsPlugins(agent) {
 		args = append(args, p.opts.losses.Args()...)
 	}
@@ -78,7 +116,7 @@ func (p *updatePlan) complete(order *agentmaint.Order, agent wire.MachineAgent, 
 	}
 	work := agentmaint.ShellOrder(script, args...).Work
 	work.Replaces = order.Replaces
-	work.Alone = true
+	work.Alone = !p.opts.now
 	order.Work = work
 	order.Bring = batch.ChooseFiles(manifest, manifest+".sig", archive)
 	return nil

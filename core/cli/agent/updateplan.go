@@ -36,11 +36,13 @@ type updatePlan struct {
 	agents    map[string]wire.MachineAgent // by machine ID
 	artifacts *addplugins.Composer
 	saved     map[string]string // the archives that were saved for orders, by content hash
+
+	planeRefusal error // why the plane cannot take an order with --now
 }
 
 // Plan loads the available artifacts, and stores what the plane knows about each agent. It does not connect to any
 // machine.
-func (p *updatePlan) Plan(_ context.Context, agents map[string]wire.MachineAgent) (err error) {
+func (p *updatePlan) Plan(ctx context.Context, agents map[string]wire.MachineAgent) (err error) {
 	if p.artifacts, err = p.env.Artifacts(); err != nil {
 		return err
 	}
@@ -50,6 +52,10 @@ func (p *updatePlan) Plan(_ context.Context, agents map[string]wire.MachineAgent
 		if !mayHave(agents, name) {
 			p.env.Call.Notef("warning: none of the machines has the plugin %s", name)
 		}
+	}
+
+	if p.opts.now {
+		p.planeRefusal = p.checkPlaneForNow(ctx) // machines that SSH reaches do not need the feature
 	}
 	return nil
 }

@@ -62,6 +62,7 @@ func Main(args []string, version string, stdout, stderr io.Writer) int {
 	f.Func("remove-plugin", "allow the removal of this `plugin`", appendTo(&o.local.Losses.Remove))
 	f.Func("downgrade-plugin", "allow an older version of this `plugin`", appendTo(&o.local.Losses.Downgrade))
 	f.DurationVar(&o.local.StayUp, "stay-up", 0, "how `long` the new version must keep running")
+	f.BoolVar(&o.local.BesideSessions, "now", false, "do not wait for sessions")
 	f.BoolVar(&o.local.OverwriteServiceFiles, "overwrite-service-files", false, "replace edited service files")
 	f.BoolVar(&o.acceptLostWork, "accept-lost-work", false, "uninstall even if workspaces and running sessions are lost")
 	if f.Parse(args) != nil || !filepath.IsAbs(o.local.Dirs.Data) || !filepath.IsAbs(o.local.Dirs.Runtime) {

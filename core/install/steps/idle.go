@@ -8,6 +8,7 @@ import (
 
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/backoff"
 )
 
 // RequireIdle returns an error with the code CodeDeferred while sessions run or a workspace is being changed (R4).
@@ -38,11 +39,62 @@ func (inst *Installation) requireUnused(ctx context.Context) error {
 	return nil
 }
 
+// requireOnlySessions is like RequireIdle, but accepts sessions that do not run an order.
+func (inst *Installation) requireOnlySessions(ctx context.Context) error {
+	var list *wire.Sessions
+	st, err := inst.statusThen(ctx, func(a Agent) (err error) {
+		list, err = a.Sessions(ctx)
+		return err
+	})
+	if err != nil {
+		return err
+	}
+
+	var work string
+	switch {
+	case slices.ContainsFunc(list.Sessions, runsOrder):
+		work = "an order is running on the machine"
+	case st.Workspaces > 0:
+		work = "a workspace is being created, prepared or removed"
+	default:
+		return nil
+	}
+	return fault.New(fault.NotYet, wire.CodeDeferred, "deferred while %s", work).
+		WithHint("to update once that has finished, run: fleet update %s --now --wait", inst.Machine)
+}
+
+// runsOrder reports whether a session is running an order other than a relayed connection.
+func runsOrder(s wire.Session) bool { return isRunning(s) && s.Order != "" && s.Person == "" }
+
+func isRunning(s wire.Session) bool {
+	return s.State != wire.SessionExited && s.State != wire.SessionGone
+}
+
+const (
+	// workWait limits awaitOnlySessions. It leaves half of an update order's hour for the update.
+	workWait = 30 * time.Minute
+	workPoll = 3 * time.Second
+)
+
+// awaitOnlySessions waits while requireOnlySessions would defer an update. The update's own steps report all errors.
+func (inst *Installation) awaitOnlySessions(ctx context.Context, report func(wire.Step)) {
+	ctx, cancel := context.WithTimeout(ctx, workWait)
+	defer cancel()
+
+	err := inst.requireOnlySessions(ctx)
+	if HasCode(err, wire.CodeDeferred) {
+		report(wire.Step{Name: "idle", Status: "waiting", Detail: fault.Of(err).Msg})
+	}
+	for HasCode(err, wire.CodeDeferred) && backoff.Sleep(ctx, workPoll) {
+		err = inst.requireOnlySessions(ctx)
+	}
+}
+
 func (inst *Installation) deferForWork(st wire.AgentStatus) error {
 	switch {
 	case st.Sessions > 0:
 		return fault.New(fault.NotYet, wire.CodeDeferred, "deferred while %s", sessionsRun(st.Sessions)).
-			WithHint("fleet sessions %[1]s lists the sessions; to update once they have exited, run: fleet update %[1]s --wait", inst.Machine)
+			WithHint("fleet sessions %[1]s lists the sessions; to update once they have exited, run: fleet update %[1]s --wait\nto update while they keep running, run: fleet update %[1]s --now", inst.Machine)
 	case st.Workspaces > 0:
 		return fault.New(fault.NotYet, wire.CodeDeferred, "deferred while a workspace is being created, prepared or removed").
 			WithHint("to update once that has finished, run: fleet update %s --wait", inst.Machine)
@@ -78,9 +130,7 @@ func (inst *Installation) settledStatus(ctx context.Context) (wire.AgentStatus, 
 // allEnded reports whether the commands of all sessions are known to have ended.
 func allEnded(ctx context.Context, a Agent) bool {
 	list, err := a.Sessions(ctx)
-	return err == nil && !slices.ContainsFunc(list.Sessions, func(s wire.Session) bool {
-		return s.State != wire.SessionExited && s.State != wire.SessionGone
-	})
+	return err == nil && !slices.ContainsFunc(list.Sessions, isRunning)
 }
 
 // sessionsRun returns a sentence with the number of running sessions.

@@ -64,3 +64,47 @@ func TestUpdateWaitsForHostOfEndedSession(t *testing.T) { // R4
 		})
 	}
 }
+
+// working is an agent with one session, which exits at the time "until".
+type working struct {
+	busy
+	session wire.Session
+	until   time.Time
+}
+
+func (w working) Sessions(context.Context) (*wire.Sessions, error) {
+	w.session.State = wire.SessionExited
+	if time.Now().Before(w.until) {
+		w.session.State = wire.SessionRunning
+	}
+	return &wire.Sessions{Sessions: []wire.Session{w.session}}, nil
+}
+
+func TestUpdateNowWaitsOnlyForOrdersAndWorkspaces(t *testing.T) { // R4
+	for _, c := range []struct {
+		name       string
+		session    wire.Session
+		workspaces int
+		want       time.Duration
+	}{
+		{name: "a shell"},
+		{name: "a relayed connection", session: wire.Session{Order: "relay", Person: "dana"}},
+		{name: "the update's own order", session: wire.Session{ID: "own", Order: "update"}},
+		{name: "another order", session: wire.Session{Order: "backup"}, want: time.Minute},
+		{name: "a workspace script that hangs", workspaces: 1, want: workWait},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				began := time.Now()
+				a := working{session: c.session, until: began.Add(time.Minute)}
+				a.status = wire.AgentStatus{Sessions: 2, Workspaces: c.workspaces}
+				inst := &Installation{Conn: toAgent{agent: fromSession{a, "own"}}}
+
+				inst.awaitOnlySessions(t.Context(), func(wire.Step) {})
+				if got := time.Since(began); got != c.want {
+					t.Errorf("waited %s, want %s", got, c.want)
+				}
+			})
+		})
+	}
+}

@@ -28,6 +28,7 @@ type Local struct {
 	Losses artifact.Losses
 	// The other fields have the same meaning as in Env.
 	StayUp                time.Duration
+	BesideSessions        bool
 	OverwriteServiceFiles bool
 	Launch                func(ctx context.Context, name string) (osservice.Manager, error)
 	Report                func(wire.Step)
@@ -77,6 +78,7 @@ func (l Local) find(ctx context.Context, env *Setup) (*Installation, error) {
 
 func (l Local) newProgress() *Progress {
 	env := &Setup{StayUp: l.StayUp, OverwriteServiceFiles: l.OverwriteServiceFiles, Launch: l.Launch, Report: l.Report, Notice: func(string, ...any) {}}
+	env.BesideSessions = l.BesideSessions
 	env.Verbosef = l.Notef
 	env.Warnf = l.Notef
 	return env.NewProgress("")
@@ -84,7 +86,7 @@ func (l Local) newProgress() *Progress {
 
 // localHints maps error codes to hints for local runs, where the usual SSH-based advice does not apply.
 var localHints = map[string]string{
-	wire.CodeDeferred: "try again later; if you run this as an order, submit it with --alone so that it waits until nothing else is running",
+	wire.CodeDeferred: "try again later; with --now, sessions do not defer agentd update; if you run this as an order, submit it with --alone so that it waits until nothing else is running",
 	wire.CodeRevoked:  "to admit the machine again, create a join script with fleet admit on a workstation, and run it on the machine",
 	"work_left":       "to uninstall anyway, use --accept-lost-work",
 }
@@ -111,6 +113,15 @@ func (l Local) Update(ctx context.Context, a *artifact.Artifact) (*wire.Install,
 }
 
 func (l Local) update(ctx context.Context, p *Progress, art *artifact.Artifact) error {
+	// The plane cannot hold the order of such an update for a workspace script, so wait here, before taking the lock.
+	if l.BesideSessions {
+		unlocked, err := l.find(ctx, p.env)
+		if err != nil {
+			return err
+		}
+		unlocked.awaitOnlySessions(ctx, l.Report)
+	}
+
 	inst, err := l.open(ctx, p, (*Installation).LockAndRead)
 	if err != nil {
 		return err

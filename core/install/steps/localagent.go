@@ -4,6 +4,7 @@ import (
 	"context"
 	"net"
 	"path"
+	"slices"
 	"time"
 
 	"fleet.example/fleet/core/client/agentclient"
@@ -23,15 +24,28 @@ func (l localConnection) OpenAgent(ctx context.Context, d agentpath.Dirs) (Agent
 	if l.session != "" {
 		// Verify l.session: the session may have ended, or may belong to another installation.
 		if s, err := c.Session(ctx, l.session); err == nil && s.State == wire.SessionRunning {
-			return fromSession{AgentOf(c)}, nil
+			return fromSession{AgentOf(c), s.ID}, nil
 		}
 	}
 	return AgentOf(c), nil
 }
 
 // fromSession wraps an Agent when this program itself runs in an agentd session. It excludes the program's own
-// session from the number of running sessions.
-type fromSession struct{ Agent }
+// session from the running sessions.
+type fromSession struct {
+	Agent
+	own string // the session's ID
+}
+
+func (a fromSession) Sessions(ctx context.Context) (*wire.Sessions, error) {
+	list, err := a.Agent.Sessions(ctx)
+	if err != nil {
+		return nil, err
+	}
+
+	list.Sessions = slices.DeleteFunc(list.Sessions, func(s wire.Session) bool { return s.ID == a.own })
+	return list, nil
+}
 
 func (a fromSession) Status(ctx context.Context) (wire.AgentStatus, error) {
 	st, err := a.Agent.Status(ctx)

@@ -21,6 +21,8 @@ type Setup struct {
 	Signers  artifact.Signers
 	// StayUp is how long a new version must run without a restart before its update has succeeded. It can be 0.
 	StayUp time.Duration
+	// BesideSessions lets a requested update start while sessions run. Orders and workspace scripts still defer it.
+	BesideSessions bool
 	// OverwriteServiceFiles lets an update replace service files that an administrator edited.
 	OverwriteServiceFiles bool
 	// Report is called after every step. Notice is called with a message when the install

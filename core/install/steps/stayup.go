@@ -37,7 +37,10 @@ func (op *updater) stayUp(ctx context.Context, ranBefore bool) error {
 		if ranBefore {
 			watch.machineTime = op.inst.justNow
 		}
-		return false, period.String(), watch.run(ctx, period)
+		if err := watch.run(ctx, period); err != nil {
+			return false, period.String(), err
+		}
+		return false, period.String(), op.checkProbes(ctx)
 	})
 }
 

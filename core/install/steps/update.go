@@ -17,7 +17,9 @@ type updater struct {
 	agentDown bool // agentd does not answer, so the new version gets no trial run
 	// sameVersion means that the machine is already on the version, so the update only repairs it. A failure then
 	// says nothing about the version, and must neither skip it nor return to the previous one.
-	sameVersion bool
+	sameVersion    bool
+	besideSessions bool           // see Setup.BesideSessions
+	probes         *probeBaseline // nil unless the update watches its probes
 
 	// requireIdle returns an error if the update must be deferred (R4).
 	requireIdle func(context.Context) error
@@ -31,7 +33,13 @@ func RequestedUpdate(p *Progress, inst *Installation, art *artifact.Artifact) *u
 		inst.SetSkipped(ctx, id)
 		return nil
 	}
-	return &updater{progress: p, inst: inst, art: art, requireIdle: inst.RequireIdle, hold: holdIfPossible}
+
+	op := &updater{progress: p, inst: inst, art: art, requireIdle: inst.RequireIdle, hold: holdIfPossible}
+	if p.env.BesideSessions {
+		op.besideSessions = true
+		op.requireIdle = inst.requireOnlySessions
+	}
+	return op
 }
 
 // AutomaticUpdate returns an update that nobody has asked for. It must not disturb or delay other commands, and it
@@ -72,6 +80,9 @@ func (op *updater) Run(ctx context.Context) (changed bool, err error) {
 		return false, nil
 	}
 	if err := op.inst.checkMayChange(ctx, op.agentDown); err != nil {
+		return false, err
+	}
+	if err := op.noteProbes(ctx); err != nil {
 		return false, err
 	}
 	if err := op.placeVersion(ctx); err != nil {
@@ -161,7 +172,7 @@ func (op *updater) switchVersion(ctx context.Context) error {
 			return err
 		}
 	}
-	err := change.restart(ctx, func(ctx context.Context) error { return inst.Try(ctx, change.To, op.requireIdle) })
+	err := change.restart(ctx, op.try)
 	if HasCode(err, wire.CodeDeferred) { // a session has just started
 		inst.SetSkipped(ctx, inst.Found.Skipped)
 		return err
@@ -178,6 +189,18 @@ func (op *updater) switchVersion(ctx context.Context) error {
 		return change.Undo(ctx, err)
 	}
 	return nil
+}
+
+// try restarts agentd as the new version, unless work has started that defers the update.
+func (op *updater) try(ctx context.Context) error {
+	if !op.besideSessions {
+		return op.inst.Try(ctx, op.art.ID, op.requireIdle)
+	}
+
+	if err := op.requireIdle(ctx); err != nil {
+		return err
+	}
+	return op.inst.tryBesideSessions(ctx, op.art.ID)
 }
 
 // passedTrial reports whether the machine has made the new version current by itself. It does so after that version's

@@ -113,6 +113,8 @@ type AgentStatus struct {
 	PlaneTime *Time     `json:"plane_time,omitempty"`
 	Blockers  []Blocker `json:"blockers"`
 	Probed    bool      `json:"probed"` // the probes have finished; until then, Blockers may be incomplete
+	// FailedProbes names the probes that returned no result in the last run. Older agents omit it.
+	FailedProbes []string `json:"failed_probes,omitempty"`
 
 	// These fields count active work, which can defer an update (R4).
 	Sessions   int `json:"sessions"`
@@ -125,6 +127,10 @@ type AgentStatus struct {
 	Socket   string `json:"socket"`
 	Listen   string `json:"listen,omitempty"` // address of the loopback port, if the agent serves one
 }
+
+// CodeProbeFailed is the code of the blocker that shows failed probes. It does not hold orders, because an order may be the
+// only way to repair the probe.
+const CodeProbeFailed = "probe_failed"
 
 // RestartedSince reports whether s comes from another run of agentd than "before".
 func (s *AgentStatus) RestartedSince(before *AgentStatus) bool {
@@ -174,6 +180,6 @@ type UpdateRequest struct {
 	// WithinS is how long the new version has to complete a check before the agent rolls back. 0 selects the
 	// agent's default.
 	WithinS float64 `json:"within_s,omitempty"`
-	// BesideSessions allows the update even while sessions run. fleet sets it for a rollback.
+	// BesideSessions allows the update even while sessions run. fleet sets it for a rollback, and for --now.
 	BesideSessions bool `json:"beside_sessions,omitempty"`
 }

@@ -48,6 +48,9 @@ const (
 	FeatureBases = "bases"
 	// FeatureSwaps means that a plane knows OrderBasis.Inherited.
 	FeatureSwaps = "swaps"
+	// FeatureUpdateNow means that an agent has agentd update --now, or that a plane keeps other orders away from an update
+	// without Order.Alone.
+	FeatureUpdateNow = "update_now"
 )
 
 // featureUse says which programs of this version have a feature, and how they negotiate it.
@@ -90,6 +93,7 @@ var features = []struct {
 	{FeatureWeekdays, inAgent | inPlane | inOrders | inAllReplicas},
 	{FeatureBases, inPlane | inAllReplicas},
 	{FeatureSwaps, inPlane | inAllReplicas},
+	{FeatureUpdateNow, inAgent | inPlane | inAllReplicas},
 }
 
 // These lists come from the table. Nobody may change them.

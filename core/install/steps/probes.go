@@ -1,0 +1,118 @@
+package steps
+
+import (
+	"context"
+	"slices"
+	"strings"
+	"time"
+
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/install/artifact"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/printable"
+)
+
+// A watched update fails for a probe only if the update is to blame (R4): it changed the probe, and the probe was not
+// failing before. A probe that reports a blocker is working.
+
+// rerunWithin limits an extra run of the probes.
+const rerunWithin = 45 * time.Second
+
+// probeBaseline describes a machine's probes before an update.
+type probeBaseline struct {
+	contents artifact.Contents
+	status   wire.AgentStatus // zero if the agent was down
+}
+
+// noteProbes records the baseline, if the new version will be watched.
+func (op *updater) noteProbes(ctx context.Context) error {
+	if op.progress.env.StayUp == 0 {
+		return nil
+	}
+
+	current, err := op.inst.ReadCurrent(ctx)
+	if err != nil {
+		return err
+	}
+
+	status, err := op.inst.Status(ctx)
+	if err == nil && !status.Probed { // the agent has just started, as after a rollback
+		status = op.inst.rerunProbes(ctx, status)
+	}
+
+	op.probes = &probeBaseline{contents: current.Contents, status: status}
+	return nil
+}
+
+// checkProbes returns an error if the update has broken a probe.
+func (op *updater) checkProbes(ctx context.Context) error {
+	if op.probes == nil {
+		return nil
+	}
+	next := op.art.Contents()
+
+	status, err := op.inst.Status(ctx)
+	if err == nil && status.Probed && len(op.probes.brokenBy(next, status)) == 0 {
+		return nil
+	}
+
+	// The last run may be half a minute old, and a probe can miss its deadline on a busy machine.
+	status = op.inst.rerunProbes(ctx, status)
+
+	broken := op.probes.brokenBy(next, status)
+	blocker := wire.FindBlocker(status.Blockers, wire.CodeProbeFailed)
+	if len(broken) == 0 || blocker == nil {
+		return ctx.Err()
+	}
+	return fault.New(fault.Failure, wire.CodeProbeFailed, "the update broke %s: %s",
+		printable.Line(strings.Join(broken, ", ")), printable.Line(blocker.Detail))
+}
+
+// rerunProbes returns the agent's status after another run of its probes, or "last" if the agent does not respond in time.
+func (inst *Installation) rerunProbes(ctx context.Context, last wire.AgentStatus) wire.AgentStatus {
+	ctx, cancel := context.WithTimeout(ctx, rerunWithin)
+	defer cancel()
+
+	a, err := inst.openAgent(ctx)
+	if err != nil {
+		return last
+	}
+	defer a.Close()
+
+	fresh, err := a.Probe(ctx)
+	if err != nil {
+		return last
+	}
+	return *fresh
+}
+
+// brokenBy returns the plugin names of the failing probes for which the change to "next" is to blame.
+func (b *probeBaseline) brokenBy(next artifact.Contents, after wire.AgentStatus) (broken []string) {
+	for _, probe := range after.FailedProbes {
+		plugin := "probe-" + probe
+		isAdded := next.Has(plugin) && !b.contents.Has(plugin)
+		isChanged := buildOf(next, plugin) != buildOf(b.contents, plugin)
+		if isAdded || (isChanged && !b.mayHaveFailed(probe)) {
+			broken = append(broken, plugin)
+		}
+	}
+	return broken
+}
+
+// mayHaveFailed reports whether a probe was failing, or the agent could not tell. Older agents do not name the probes that fail.
+func (b *probeBaseline) mayHaveFailed(probe string) bool {
+	if len(b.status.FailedProbes) > 0 {
+		return slices.Contains(b.status.FailedProbes, probe)
+	}
+	return !b.status.Probed || wire.FindBlocker(b.status.Blockers, wire.CodeProbeFailed) != nil
+}
+
+// buildOf identifies a plugin's program. A built-in plugin changes with the agent's version.
+func buildOf(c artifact.Contents, plugin string) string {
+	for _, p := range c.Plugins {
+		if p.Name == plugin {
+			return p.SHA256
+		}
+	}
+	return c.Version
+}
