@@ -19,9 +19,12 @@ const TeamPinsFile = "pins.json"
 func (s *Store) teamFiles() []string {
 	teams := filepath.Join(filepath.Dir(s.path), "teams")
 	entries, _ := os.ReadDir(teams) // most people have no team
-	files := make([]string, len(entries))
-	for i, e := range entries {
-		files[i] = filepath.Join(teams, e.Name(), TeamPinsFile)
+	var files []string
+	for _, e := range entries {
+		if e.Type().IsRegular() {
+			continue // such as .DS_Store
+		}
+		files = append(files, filepath.Join(teams, e.Name(), TeamPinsFile))
 	}
 	return files
 }

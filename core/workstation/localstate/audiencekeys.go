@@ -92,7 +92,9 @@ func (s Machines) readWithAudienceKey() ([]Link, error) {
 	}
 	ids := slices.Collect(maps.Keys(shared))
 	for _, f := range files {
-		ids = append(ids, f.Name())
+		if wire.IsMachineID(f.Name()) {
+			ids = append(ids, f.Name())
+		}
 	}
 	slices.Sort(ids)
 	var all []Link

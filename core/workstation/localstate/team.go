@@ -51,6 +51,9 @@ func (d Dirs) TeamAt(dir string) (*teamdir.View, error) {
 		return nil, fmt.Errorf("cannot read state: %w", err)
 	}
 	for _, e := range entries {
+		if e.Type().IsRegular() {
+			continue // such as .DS_Store
+		}
 		var v teamdir.View
 		file := filepath.Join(teams, e.Name(), ChainPrefix+TeamViewFile)
 		if !Exists(file) {
@@ -76,6 +79,9 @@ func (d Dirs) PlanesOfTeam(dir string, v *teamdir.View) ([]*Plane, error) {
 	entries, _ := os.ReadDir(planes) // the directory does not exist until a plane is first used
 	var all []*Plane
 	for _, e := range entries {
+		if e.Type().IsRegular() {
+			continue // such as .DS_Store
+		}
 		p := &Plane{dir: filepath.Join(planes, e.Name())}
 		choice, err := p.Membership().Choice()
 		if err != nil {
