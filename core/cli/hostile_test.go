@@ -65,6 +65,7 @@ var hostileLines = map[string]string{
 	"host audience": "host audience " + evilID + " " + hostileAddress,
 	"order submit":  "order submit " + evilID + " --id " + evilID + " --sign-key $PRIVATE -- true", "order ls": "order ls", "order show": "order show x|order show many", "order wait": "order wait x|order wait many",
 	"order cancel": "order cancel x|order cancel many|order cancel x --running --sign-key $PRIVATE", "order output": "order output x|order output many", "order retry": "order retry x",
+	"order free":    "order free x",
 	"order dismiss": "order dismiss x|order dismiss --all",
 	"run":           "run " + evilID + " --sign-key $PRIVATE -- true", "order run": "order run " + evilID + " --detach --sign-key $PRIVATE -- true",
 	"probe": "probe " + evilID + " --timeout 2s", "checks": "checks " + evilID,

@@ -26,7 +26,7 @@ func synonym(word string, names []string) string {
 
 // destructive lists the names of commands that remove something, or interrupt work.
 var destructive = []string{
-	"back", "cancel", "clean", "delete", "deny", "drain", "forget", "kill", "lock", "logout", "restart", "retire", "rm", "rollback",
+	"back", "cancel", "clean", "delete", "deny", "drain", "forget", "free", "kill", "lock", "logout", "restart", "retire", "rm", "rollback",
 	"stop", "uninstall", "unlink",
 }
 

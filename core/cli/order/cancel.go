@@ -49,7 +49,7 @@ If an order has --undo, the first request starts the undo script, and a second r
 
 Once all orders in a batch have finished, fleet frees the batch's files in the built-in depot.
 In a team, the files are kept for fleet order retry --cancelled until you cancel the batch a
-second time.`,
+second time. Files from --fetch remain: see fleet order free.`,
 		Min:        1,
 		Max:        1,
 		Positional: []*string{&opts.order},

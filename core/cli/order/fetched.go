@@ -176,6 +176,7 @@ func storeArchive(ctx context.Context, source *follow.Depot, one *fanout.One, or
 		return "", fault.New(fault.NotFound, "not_uploaded", "cannot get the files: %w", err).
 			WithSteps(
 				remedy.Fix("only orders with --fetch upload files, and a large upload may take more time"),
+				remedy.Look("if the depot is full, delete earlier batches' files with fleet order free; to check", "depot", "show"),
 				remedy.Fix("after a restore, fetch them again with a new --id"),
 			)
 	}

@@ -23,6 +23,6 @@ An order waits, is claimed by the machine, and then runs until it is done. It ca
 cancelled, expire, or be refused, with a code that explains why the machine did not run it. An
 interrupted order started, but its result is unknown.`,
 		Sub: []*command.Command{submitCommand(via), retryCommand(via), cancelCommand(via), dismissCommand(), hiddenRunCommand(via), outputCommand(via),
-			listCommand(), showCommand(via), waitCommand()},
+			freeCommand(via), listCommand(), showCommand(via), waitCommand()},
 	}
 }

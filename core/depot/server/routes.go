@@ -58,6 +58,9 @@ func (s *Server) routes() http.Handler {
 	mux.Handle("POST "+depot.PathRelays, s.handle(s.makeRoom))                // a signer
 	mux.Handle("GET "+depot.PathRelays+"/{place}/{party}", s.handle(s.meet))  // the holder of the party's token
 
+	mux.Handle("POST "+depot.PathFetched, s.handle(s.makeRoom))                  // a signer
+	mux.Handle("DELETE "+depot.PathFetched+"/{slot}", s.handle(s.deleteFetched)) // a signer; if limited, the slot's owner
+
 	mux.Handle("GET "+depot.PathShelves+"{id}", s.handle(s.listShelf))                    // see checkMayRead
 	mux.Handle("GET "+depot.PathShelves+"{id}/{name...}", s.handle(s.getFromShelf))       // the same
 	mux.Handle("DELETE "+depot.PathShelves+"{id}/{name...}", s.handle(s.deleteFromShelf)) // a signer of the depot or of that team

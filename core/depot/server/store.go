@@ -76,7 +76,7 @@ func (s *store) record(slot string) (r slotRecord, err error) {
 	return r, err
 }
 
-// open returns an object, or an error that wraps fs.ErrNotExist.
+// open returns an object, errFreed, or an error that wraps fs.ErrNotExist.
 func (s *store) open(slot, object string, now time.Time) (*os.File, error) {
 	record, err := s.record(slot)
 	if err != nil {
@@ -84,6 +84,9 @@ func (s *store) open(slot, object string, now time.Time) (*os.File, error) {
 	}
 	if !now.Before(record.Until) {
 		return nil, fs.ErrNotExist
+	}
+	if s.wasFreed(slot, object) {
+		return nil, errFreed
 	}
 	file, err := os.Open(filepath.Join(s.slots, slot, object))
 	if errors.Is(err, fs.ErrNotExist) {
@@ -136,6 +139,9 @@ func (s *store) receive(body io.Reader, size, cost, limit int64, commit func(upl
 // commit moves a complete upload into its slot.
 func (s *store) commit(slot, object string, terms depot.Terms, upload string, cost int64) error {
 	defer s.lock(slot)()
+	if s.wasFreed(slot, object) {
+		return errFreed
+	}
 	dir := filepath.Join(s.slots, slot)
 	if _, err := os.Lstat(filepath.Join(dir, object)); err == nil {
 		return durable.SyncDir(dir) // the first attempt may have failed at this step

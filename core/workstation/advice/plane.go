@@ -156,6 +156,7 @@ func (f *Facts) depotSpace() (items []Item) {
 		if len(f.Releases) > 0 {
 			it.Steps = append(it.Steps, remedy.Fix("to delete unneeded versions", "release", "sync").By(f.Caller.member()))
 		}
+		it.Steps = append(it.Steps, remedy.Look("fleet order free deletes fetched files that you have saved; see", "help", "order", "free"))
 		it.Steps = append(it.Steps, remedy.Fix(lastResort).By(atDepot))
 		items = append(items, it)
 	}

@@ -215,6 +215,9 @@ func (p *Plan) Send(ctx context.Context) error {
 	}
 	if p.noRoom != nil && len(withoutError(ready)) > 0 {
 		p.by.Progress.Notef("fleet: %s; this batch's output will stay on the machines", p.noRoom)
+		if depot.IsFull(p.noRoom) {
+			p.by.Progress.Notef("fleet: to make room, delete fetched files that you have saved, with fleet order free")
+		}
 	}
 	p.correctRecords(records)
 	p.keepTickets(ready, now)

@@ -61,6 +61,7 @@ type bench struct {
 	machines   []lookup.Machine
 	notes      notes
 
+	get      http.HandlerFunc // if set, it serves all GET requests
 	older    []string
 	parts    []wire.BatchSubmission
 	largest  int // the size of the largest request, in bytes
@@ -96,6 +97,10 @@ func newBench(t *testing.T, machines int) *bench {
 
 func (b *bench) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Content-Type", "application/json")
+	if b.get != nil && r.Method == http.MethodGet {
+		b.get(w, r)
+		return
+	}
 	if r.URL.Path == wire.PathOrderSupport {
 		json.NewEncoder(w).Encode(wire.OrderSupport{Older: b.older})
 		return

@@ -161,12 +161,13 @@ func DepotFault(err error) error {
 		return fault.New(fault.Refused, "depot_pin", "%w", err).WithHint("if the depot has a new certificate, run fleet depot use with its pin\n%s", phrase.PullHint)
 	case errors.Is(err, depot.ErrNotReader), errors.Is(err, depot.ErrUnsigned):
 		return fault.Of(err).WithHint(phrase.PullHint)
-	case errors.Is(err, depot.ErrNoShelf), errors.Is(err, depot.ErrNoDirectories), errors.Is(err, depot.ErrNoOwnTeams):
+	case errors.Is(err, depot.ErrNoShelf), errors.Is(err, depot.ErrNoDirectories), errors.Is(err, depot.ErrNoOwnTeams),
+		errors.Is(err, depot.ErrCannotFreeFetched):
 		return fault.New(fault.Refused, "depot_too_old", "%w", err)
 	case errors.Is(err, depot.ErrUnreachable):
 		return fault.New(fault.Unreachable, "depot_unreachable", "%w", err)
 	case refused && refusal.Status == http.StatusInsufficientStorage:
-		return fault.New(fault.Refused, "depot_refused", "%w", err).WithHint("to see what is using the space, run: fleet depot show\nthe depot's operator can raise --max-gib")
+		return fault.New(fault.Refused, "depot_refused", "%w", err).WithHint(fullDepotHint)
 	case refused && refusal.Status == depot.StatusRestored:
 		return fault.New(fault.Refused, wire.CodeServerRestored, "%w", err).WithHint(wire.RestoredHint)
 	case refused:
@@ -174,6 +175,10 @@ func DepotFault(err error) error {
 	}
 	return err
 }
+
+const fullDepotHint = `to see what is using the space, run: fleet depot show
+fleet order free deletes fetched files that you have saved; see: fleet help order free
+the depot's operator can raise --max-gib`
 
 // DepotAccess holds the client and credentials that OpenDepot needs from the running command.
 type DepotAccess struct {

@@ -97,6 +97,18 @@ func (d *Depot) oneTime(machine string) order.AudienceKey {
 // Reaches reports whether the depot may have output of the machine. d may be nil.
 func (d *Depot) Reaches(m lookup.Machine) bool { return d.address(m.ID).Audience != "" }
 
+// Slots returns where a machine may have uploaded for an order: the slot for its own key, and then the slot for its
+// admission's one-time key, if it has one.
+//
+// A slot's name depends on the plane only through the expiry time. If the plane lies about that, the slot is simply empty.
+func (d *Depot) Slots(machine, id string, expiresAt time.Time) []depot.Slot {
+	slots := []depot.Slot{depot.SlotOf(d.address(machine).Audience, machine, id, expiresAt)}
+	if oneTime := d.oneTime(machine); oneTime.Audience != "" {
+		slots = append(slots, depot.SlotOf(oneTime.Audience, machine, id, expiresAt))
+	}
+	return slots
+}
+
 // download is the state of one stream that is being read.
 type download struct {
 	*Depot
@@ -121,12 +133,10 @@ func (d *Depot) begin(ctx context.Context, machine, id, stream string) (*downloa
 			return nil, err
 		}
 	}
-	// The slot's name depends on the plane only through the expiry time. If the plane lies about that, the slot is
-	// simply empty.
-	slot := depot.SlotOf(d.address(machine).Audience, machine, id, record.ExpiresAt.Time)
-	begun := &download{Depot: d, record: record, origin: origin, asked: time.Now(), next: depot.Object{Slot: slot, Stream: stream}}
-	if oneTime := d.oneTime(machine); oneTime.Audience != "" {
-		begun.early = new(depot.SlotOf(oneTime.Audience, machine, id, record.ExpiresAt.Time))
+	slots := d.Slots(machine, id, record.ExpiresAt.Time)
+	begun := &download{Depot: d, record: record, origin: origin, asked: time.Now(), next: depot.Object{Slot: slots[0], Stream: stream}}
+	if len(slots) > 1 {
+		begun.early = &slots[1]
 	}
 	return begun, nil
 }
@@ -249,6 +259,8 @@ func (d *download) read(ctx context.Context) (body []byte, last bool, err error)
 		switch {
 		case ctx.Err() != nil:
 			return nil, false, ctx.Err()
+		case depot.HasStatus(err, depot.StatusFreed):
+			return nil, false, err
 		case !errors.Is(err, depot.ErrPin) && time.Since(due) < d.patience():
 		case !missing:
 			return nil, false, err

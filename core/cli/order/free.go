@@ -1,0 +1,109 @@
+package order
+
+import (
+	"context"
+	"fmt"
+
+	"fleet.example/fleet/core/cli/support/batchcmd"
+	"fleet.example/fleet/core/cli/support/batchcmd/follow"
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/depot"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/invocation/factory"
+	"fleet.example/fleet/core/keyring"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/remote/fanout"
+	"fleet.example/fleet/core/remote/reach"
+	"fleet.example/fleet/core/workstation/localstate"
+)
+
+type freeOptions struct {
+	order   string
+	signKey string
+}
+
+func freeCommand(via reach.Reach) *command.Command {
+	opts := new(freeOptions)
+	return &command.Command{
+		Name:    "free",
+		Args:    "ORDER",
+		Summary: "delete a finished batch's fetched files from the depot",
+		Help: `Files from fleet run --fetch stay in the built-in depot for about two weeks, even after you save
+them. This command deletes them now, including those of retried attempts. Save them first with
+--to, because fleet does not check that you did. Results and output remain.
+
+A limited key can free only its own batches. fleet order ls lists the batches.
+
+The command is safe to repeat. If an order has not finished, fleet frees nothing, and the exit
+code is 8. Use MACHINE/ID to free only one finished order.`,
+		Min:        1,
+		Max:        1,
+		Positional: []*string{&opts.order},
+		Flags:      command.JSONFlags(true).With(keyring.Flag(&opts.signKey)),
+		Run:        factory.Run(func(ctx context.Context, c *factory.Call) error { return runFree(ctx, c, via, opts) }),
+	}
+}
+
+func runFree(ctx context.Context, c *factory.Call, via reach.Reach, opts *freeOptions) error {
+	client, err := batchcmd.Open(c, via, opts.signKey)
+	if err != nil {
+		return err
+	}
+	defer client.Close()
+
+	found, err := client.Find(ctx, opts.order)
+	if err != nil {
+		return err
+	}
+	attempts, err := client.FinishedAttempts(ctx, found)
+	if err != nil {
+		return err
+	}
+	machines, err := client.Finder.Machines(found.Orders)
+	if err != nil {
+		return err
+	}
+
+	remover, err := client.FetchedRemover(ctx)
+	if err != nil {
+		return err
+	}
+	f := freeing{remover: remover, uploads: follow.NewDepot(client.Depot, client.Finder), attempts: map[string][]wire.OrderRecord{}}
+	for _, o := range attempts {
+		if o.StartedAt != nil {
+			f.attempts[o.Machine] = append(f.attempts[o.Machine], o)
+		}
+	}
+	return fanout.Spec{Counts: "freeing the files"}.List().Each(ctx, c, machines, f.freeMachine, nil)
+}
+
+// freeing is the state of one fleet order free.
+type freeing struct {
+	remover  depot.FetchedRemover
+	uploads  *follow.Depot
+	attempts map[string][]wire.OrderRecord // the orders that started, by machine ID
+}
+
+func (f freeing) freeMachine(ctx context.Context, one *fanout.One) (fanout.Outcome, error) {
+	attempts := f.attempts[one.ID]
+	if len(attempts) > 0 && !f.uploads.Reaches(one.Machine) {
+		return fanout.Outcome{}, fault.New(fault.Refused, "no_address",
+			"cannot locate the fetched files without the machine's encryption key, so they remain until they expire")
+	}
+
+	var total int64
+	for _, o := range attempts {
+		for _, slot := range f.uploads.Slots(one.ID, o.ID, o.ExpiresAt.Time) {
+			freed, err := f.remover.Remove(ctx, slot)
+			if err != nil {
+				return fanout.Outcome{}, localstate.DepotFault(err)
+			}
+			total += freed
+		}
+	}
+
+	if total == 0 {
+		return fanout.Outcome{Words: "no fetched files in the depot"}, nil
+	}
+	return fanout.Outcome{Words: fmt.Sprintf("freed %d bytes", total)}, nil
+}

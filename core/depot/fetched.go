@@ -1,0 +1,56 @@
+package depot
+
+import (
+	"context"
+	"errors"
+	"net/http"
+	"strconv"
+	"time"
+)
+
+// PathFetched is like PathRooms (POST), but works when the depot is full. Followed by a slash and a slot's name, it
+// deletes that slot's stream Fetched (DELETE, with the token for RemovalOf the slot), and returns the freed bytes.
+const PathFetched = "/v1/fetched"
+
+// StatusFreed is the response to reading or writing fetched files that a user has freed. Machines do not retry after it.
+const StatusFreed = http.StatusGone
+
+// removeWithin allows for deleting FilesLimit bytes from a slow disk.
+const removeWithin = time.Minute
+
+// ErrCannotFreeFetched means that the built-in depot does not know PathFetched.
+var ErrCannotFreeFetched = errors.New("depotd is too old to free fetched files; update the fleet-plane package on its host")
+
+// FetchedRemover deletes fetched files from the built-in depot. It is safe for concurrent use.
+type FetchedRemover struct {
+	client *Client
+	room   Room
+}
+
+// NewFetchedRemover asks for the right to delete fetched files until need.Until. It needs one signature.
+func (b BuiltIn) NewFetchedRemover(ctx context.Context, need Need) (FetchedRemover, error) {
+	need.LimitBytes = 1 // too little for any object
+	room, err := b.makeRoom(ctx, PathFetched, need)
+	if missing(err) {
+		err = ErrCannotFreeFetched
+	}
+	return FetchedRemover{b.Client, room}, err
+}
+
+// Remove deletes a slot's fetched files, and keeps its output. It is safe to repeat.
+func (r FetchedRemover) Remove(ctx context.Context, slot Slot) (freedBytes int64, err error) {
+	ctx, cancel := context.WithTimeout(ctx, removeWithin)
+	defer cancel()
+
+	header := http.Header{"Authorization": {"Bearer " + r.room.token(RemovalOf(slot.name)).Reveal()}}
+	text, err := r.client.do(ctx, request{method: http.MethodDelete, path: PathFetched + "/" + slot.name, header: header, limit: maxText})
+	if err != nil {
+		return 0, err
+	}
+
+	freedBytes, err = strconv.ParseInt(string(text), 10, 64)
+	if err != nil || freedBytes < 0 {
+		return 0, errors.New("the depot did not confirm that it freed the files")
+	}
+	return freedBytes, nil
+}

@@ -1,0 +1,113 @@
+package server
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"net/http"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"fleet.example/fleet/core/depot"
+	"fleet.example/fleet/core/system/durable"
+)
+
+// A user can free a slot's fetched files, but not its output. The objects go first, because a full disk has no room for
+// anything else. The record is then computed from the objects that remain, so repeating the request repairs it after a crash.
+
+// freedFile is an empty file in a slot whose fetched files were freed. It stops a machine that is still uploading them.
+const freedFile = "freed"
+
+var (
+	errFreed    = refusal{depot.StatusFreed, "the fetched files were deleted with fleet order free"}
+	errNotOwner = refusal{http.StatusForbidden, "a limited key may free only the files of its own orders"}
+)
+
+func (s *Server) deleteFetched(w http.ResponseWriter, r *http.Request) error {
+	slot := r.PathValue("slot")
+	if !isDigest(slot) {
+		return errNotValid
+	}
+	terms, err := s.authorize(r, depot.RemovalOf(slot))
+	if err != nil {
+		return err
+	}
+
+	keys, err := s.knownKeys()
+	if err != nil {
+		return err
+	}
+	owner := ""
+	if isLimited(keys, terms.Signer) {
+		owner = ownerFile(terms.Signer)
+	}
+
+	freed, err := s.store.freeFetched(slot, owner)
+	if err != nil {
+		return err
+	}
+	if freed > 0 {
+		s.log.Info("freed fetched files", "signer", terms.Signer, "bytes", freed)
+	}
+	fmt.Fprint(w, freed)
+	return nil
+}
+
+// freeFetched deletes a slot's fetched files, and returns their cost. Unless "owner" is empty, the slot must have that
+// owner file.
+func (s *store) freeFetched(slot, owner string) (freed int64, err error) {
+	defer s.lock(slot)()
+
+	dir := filepath.Join(s.slots, slot)
+	entries, err := os.ReadDir(dir)
+	if errors.Is(err, fs.ErrNotExist) {
+		return 0, nil
+	}
+	if err != nil {
+		return 0, err
+	}
+	if owner != "" && !slices.Contains(s.ownersOf(slot), owner) {
+		return 0, errNotOwner
+	}
+	record, err := s.record(slot)
+	if err != nil {
+		return 0, err
+	}
+
+	freed = record.UsedBytes
+	for _, entry := range entries {
+		switch {
+		case isFetched(entry.Name()):
+			if err := os.Remove(filepath.Join(dir, entry.Name())); err != nil {
+				return 0, err
+			}
+		case objectName.MatchString(slot + "/" + entry.Name()):
+			info, err := entry.Info()
+			if err != nil {
+				return 0, err
+			}
+			freed -= depot.Cost(info.Size())
+		}
+	}
+	if freed <= 0 {
+		return 0, nil
+	}
+
+	if err := durable.WriteFile(filepath.Join(dir, freedFile), nil, 0o600); err != nil {
+		return 0, err
+	}
+	return freed, s.addToRecord(slot, record, -freed)
+}
+
+func isFetched(object string) bool { return strings.HasPrefix(object, depot.Fetched+".") }
+
+// wasFreed reports whether an object belongs to fetched files that a user has freed.
+func (s *store) wasFreed(slot, object string) bool {
+	if !isFetched(object) {
+		return false
+	}
+	_, err := os.Lstat(filepath.Join(s.slots, slot, freedFile))
+	return err == nil
+}

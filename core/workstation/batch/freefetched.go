@@ -1,0 +1,64 @@
+package batch
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"fleet.example/fleet/core/depot"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/remedy"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/localstate"
+)
+
+// The depot may hold the only copy of a fetched file. So unlike uploads, fetched files are freed only when a user asks
+// for it, and only after all the orders that the user named have finished (R39).
+
+// removerLife outlasts the command, and the hour by which the depot's clock may differ.
+const removerLife = 3 * time.Hour
+
+// FinishedAttempts returns the orders that may have uploaded fetched files. For a batch, those include the attempts that
+// a retry replaced. It returns an error unless all orders have finished.
+func (f *Finder) FinishedAttempts(ctx context.Context, found *Found) ([]wire.OrderRecord, error) {
+	isUnfinished := func(o wire.OrderRecord) bool { return !wire.OrderEnded(o.State) }
+	if slices.ContainsFunc(found.Orders, isUnfinished) {
+		return nil, fault.New(fault.NotYet, "not_yet", "%s has not finished; nothing was freed", found.Name).
+			WithSteps(
+				remedy.Look("to see which orders remain", "order", "show", found.Name),
+				remedy.Fix("to give up on those that are waiting", "order", "cancel", found.Name),
+			)
+	}
+
+	attempts := slices.Clone(found.Orders)
+	b := found.Batch
+	if b == nil || b.Round == 0 {
+		return attempts, nil
+	}
+
+	filter := wire.OrderFilter{Submitter: b.Submitter, Since: b.SubmittedAt}
+	err := f.Results.EachOrder(ctx, filter, func(o wire.OrderRecord, _ int) error {
+		if o.Batch == b.ID && o.Retried {
+			attempts = append(attempts, o)
+		}
+		return nil
+	})
+	return attempts, err
+}
+
+// FetchedRemover asks the built-in depot for the right to delete fetched files. It signs a new request instead of
+// using a stored receipt, so that it also works for a job that starts with an empty home directory.
+func (c *Client) FetchedRemover(ctx context.Context) (depot.FetchedRemover, error) {
+	builtIn, isBuiltIn := c.Depot.BuiltIn()
+	if !isBuiltIn {
+		return depot.FetchedRemover{}, fault.New(fault.Refused, "no_depot", "freeing fetched files requires the built-in depot").
+			WithSteps(remedy.Look("in an S3 bucket, your lifecycle rule deletes them; see", "help", "depot"))
+	}
+
+	need, err := signedBy(c.Progress, c.Key, depot.Need{Until: time.Now().Add(removerLife)})
+	if err != nil {
+		return depot.FetchedRemover{}, err
+	}
+	remover, err := builtIn.NewFetchedRemover(ctx, need)
+	return remover, localstate.DepotFault(err)
+}
