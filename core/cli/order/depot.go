@@ -52,6 +52,9 @@ func (r outputReader) withDepot(ctx context.Context, c *factory.Call, finder *ba
 	one.Out = noticing{one.Out, &printed}
 	one.Err = noticing{one.Err, &printed}
 	err = r.addOutputHint(outputs.Print(ctx, one, o.ID), one, o.ID)
+	if err == nil && one.LostBytes > 0 && needsWholeOutput(c.Call) {
+		return true, gapsError()
+	}
 	gaveUpOnSSH := one.Link != nil && !outputs.Links.Reaches(one.Machine)
 	if err == nil || ctx.Err() != nil || printed || !gaveUpOnSSH {
 		return true, err

@@ -27,7 +27,8 @@ func outputCommand(via reach.Reach) *command.Command {
 	return &command.Command{Name: "output", Args: "ORDER", Summary: "print the output of an order or a batch", Min: 1, Max: 1,
 		Help: `fleet reads the output from the machine over SSH, or otherwise from the depot (fleet help
 depot). If the command is still running, fleet follows its output until it exits. Interrupting
-fleet does not stop the order.
+fleet does not stop the order. In strict mode, a gap in the output is an error if you redirect
+one order's output, without standard error, to a file.
 
 For a batch, each line starts with the machine's name, and orders that have not started are
 skipped. The exit code is 3 if fleet cannot get the output from some machines. --json and
@@ -36,7 +37,8 @@ could be read.
 
 With --to, fleet prints no output. Instead, it saves the files from --fetch in DIR/MACHINE for
 each machine. It adds to an existing directory but never overwrites: an existing file with
-different content is an error.
+different content is an error. The files stay in the depot until they expire, or until you run
+fleet order free.
 
 With MACHINE/ID and SSH access, fleet does not need the plane. The machine keeps order output as
 long as any other session output: see fleet help attach.`,
@@ -173,7 +175,12 @@ func (r outputReader) overSSH(ctx context.Context, c *factory.Call, m lookup.Mac
 	if err != nil {
 		return r.addOutputHint(err, one, id)
 	}
-	err = attach.Follow(ctx, agent, session.ID)
+
+	whole := needsWholeOutput(c.Call)
+	err = attach.Follow(ctx, agent, session.ID, whole)
+	if whole && fault.CodeOf(err) == follow.CodeGaps {
+		return gapsError()
+	}
 	if errors.As(err, new(*command.Exit)) {
 		return nil // the order's exit code does not matter, because the person asked only for the output
 	}
@@ -219,7 +226,8 @@ func (r outputReader) ofBatch(ctx context.Context, c *factory.Call, finder *batc
 	defer outputs.Links.Close()
 	printOne := func(ctx context.Context, one *fanout.One) (fanout.Outcome, error) {
 		err := outputs.Print(ctx, one, ids[one.ID])
-		return fanout.Outcome{Printed: true}, r.addOutputHint(err, one, ids[one.ID])
+		outcome := fanout.Outcome{Printed: true, OutputMissing: follow.WithGaps(nil, one.LostBytes)}
+		return outcome, r.addOutputHint(err, one, ids[one.ID])
 	}
 	selection := fanout.Spec{Streams: true, Ends: true, Counts: "reading the output"}.List()
 	selection.Group = r.group

@@ -63,6 +63,9 @@ still waiting. If there is only one machine and it ran the command, fleet exits 
 command's exit code, except that 8 becomes 3 if a selector chose the machine. See also fleet
 help strict.
 
+Output over 64 MiB can have gaps, so use --fetch or fleet exec for a dump. In strict mode, a gap
+is an error if you redirect one machine's output, without standard error, to a file.
+
 --jsonl prints output and results in the same format as fleet exec. --json prints one document,
 with up to 1 MiB each of "stdout" and "stderr" per machine. An unfinished order has the status
 "waiting". The summary contains the batch ID in "batch".
@@ -189,6 +192,9 @@ func (opts *runOptions) run(ctx context.Context, c *factory.Call, via reach.Reac
 	}
 	if err != nil && !opts.detach {
 		adviseCorrectedRun(c.Call, selection, report, request.Batch)
+	}
+	if err == nil {
+		err = checkSavedOutput(c.Call, report)
 	}
 	if !opts.to.typed {
 		return err

@@ -31,4 +31,6 @@ type MissingOutput struct {
 	Code    string `json:"code"`
 	Message string `json:"message"`
 	Hint    string `json:"hint"`
+	// LostBytes is the total size of the gaps in the output that fleet did get.
+	LostBytes int64 `json:"lost_bytes,omitempty"`
 }

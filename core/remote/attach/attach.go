@@ -166,13 +166,14 @@ func isFile(w io.Writer) bool {
 	return err == nil && st.Mode().IsRegular()
 }
 
-// Follow prints a session's output from its start until the session ends. An interrupt only disconnects.
-func Follow(ctx context.Context, agent *reach.Agent, session string) error {
+// Follow prints a session's output from its start until the session ends. An interrupt only disconnects. With
+// needsStart, it is an error if the machine has deleted the start.
+func Follow(ctx context.Context, agent *reach.Agent, session string, needsStart bool) error {
 	transfer := func(ctx context.Context, local agentclient.Attachment) (*frame.ExitStatus, error) {
 		exit, _, err := agent.Attach(ctx, session, 0, local)
 		return exit, err
 	}
-	return Run(ctx, agent, Streams{Session: &session, Complete: true, FromOldest: true}, transfer)
+	return Run(ctx, agent, Streams{Session: &session, Complete: true, FromOldest: !needsStart}, transfer)
 }
 
 // localStreams returns the command's streams as the local end of a session.

@@ -103,6 +103,8 @@ type One struct {
 	// Cause takes the reason for an Outcome.Exit other than 0, so that machines with the same reason share one message.
 	// If it is nil, nothing gathers messages, and the command prints the reason itself.
 	Cause *ExitCause
+	// LostBytes counts the gaps in an order's output. The goroutine that writes to Out and Err adds to it.
+	LostBytes int64
 }
 
 // ExitCause explains an exit code.
@@ -125,6 +127,8 @@ type Outcome struct {
 	Status string
 	// Changes is the "changes" field of the JSON result.
 	Changes []wire.FieldChange
+	// OutputMissing is the "output_missing" field of the JSON result.
+	OutputMissing *wire.MissingOutput
 	// Machine identifies the machine if its ID only became known during the command, as in an install.
 	Machine *lookup.Machine
 	// Printed means that the Do function has already printed the result.

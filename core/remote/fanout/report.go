@@ -54,8 +54,6 @@ type Result struct {
 	Code string
 	// Quiet keeps a failure out of the text, except for the summary.
 	Quiet bool
-	// OutputMissing appears only in JSON.
-	OutputMissing *wire.MissingOutput
 }
 
 // documentOf returns the JSON form of a result.

@@ -234,6 +234,7 @@ func (l *Links) print(ctx context.Context, one *fanout.One, order string, from i
 		Patience:       reconnectWithin,
 		Lost: func(from, to int64) {
 			one.Notef("fleet: %d bytes of output are missing, because the machine deleted them", to-from)
+			one.LostBytes += to - from
 		},
 	})
 	if err == nil && exit.Error != "" && exit.End == 0 { // older agents do not put a start error in the output

@@ -2,6 +2,7 @@ package follow
 
 import (
 	"errors"
+	"fmt"
 
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/fault/remedy"
@@ -71,3 +72,24 @@ func (s *watching) noteMissingOutput() {
 }
 
 func outputStep(name string) remedy.Step { return remedy.Look("to get it", "order", "output", name) }
+
+// CodeGaps is the code for output of which the machine deleted or skipped a part.
+const CodeGaps = "output_missing"
+
+// GapsHint names the commands that transfer large output whole.
+const GapsHint = "for large output, write it to a file on the machine and use fleet run --fetch FILE, or use fleet exec"
+
+// WithGaps adds the size of an output's gaps to the reason why its end is missing, which can be nil. It returns nil if
+// the output is complete.
+func WithGaps(missing *wire.MissingOutput, lostBytes int64) *wire.MissingOutput {
+	if lostBytes == 0 {
+		return missing
+	}
+
+	if missing == nil {
+		message := fmt.Sprintf("%d bytes of output are missing", lostBytes)
+		missing = &wire.MissingOutput{Code: CodeGaps, Message: message, Hint: GapsHint}
+	}
+	missing.LostBytes = lostBytes
+	return missing
+}

@@ -2,8 +2,10 @@ package follow
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"fmt"
+	"io"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -83,4 +85,31 @@ func TestWatchShowsDownload(t *testing.T) {
 			t.Errorf("got %q", r.errOut)
 		}
 	})
+}
+
+// gapThen is a Source whose output lacks its first seven bytes, and ends with an error, which can be nil.
+type gapThen struct{ err error }
+
+func (gapThen) Reaches(lookup.Machine) bool { return true }
+
+func (g gapThen) Print(_ context.Context, one *fanout.One, _ string) error {
+	return cmp.Or(newOutputWriter(one, 0).write(depot.Part{Offset: 7}), g.err)
+}
+
+func TestResultReportsGaps(t *testing.T) { // R39
+	for code, source := range map[string]gapThen{CodeGaps: {}, "depot_unreachable": {errDepotDown}} {
+		t.Run(code, func(t *testing.T) {
+			f := newFakeFleet(present(1)...)
+			f.end(0, 0)
+			c := &command.Call{Stdout: command.NewText(io.Discard), Stderr: command.NewText(io.Discard), Getenv: func(string) string { return "" }}
+			members := []batch.Member{{Machine: lookup.Machine{ID: "m0", Name: "m0"}, Order: f.orders[0]}}
+			w := Watch{Plane: f, Batch: "b", Source: source, Report: NewReport(factory.CallOf(c), MachinesOf(members), true, false)}
+
+			err := w.Run(t.Context(), members)
+			got := w.Report.Results()[0].OutputMissing
+			if err != nil || got == nil || got.Code != code || got.LostBytes != 7 {
+				t.Errorf("got %+v (%v), want code %s and 7 lost bytes", got, err, code)
+			}
+		})
+	}
 }

@@ -56,6 +56,7 @@ func newOutputWriter(one *fanout.One, at int64) *outputWriter { return &outputWr
 func (w *outputWriter) write(part depot.Part) error {
 	if part.Offset > w.at {
 		w.one.Notef("fleet: %d bytes of output are missing, because the machine did not upload them", part.Offset-w.at)
+		w.one.LostBytes += part.Offset - w.at
 		w.at = part.Offset
 	}
 	end := part.Offset

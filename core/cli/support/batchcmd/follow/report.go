@@ -93,7 +93,8 @@ func (s *watching) explainDelay(m batch.Member) {
 // report adds the result of a member, whose order may not have ended.
 func (s *watching) report(m *watched) {
 	m.reported = true
-	result := fanout.Result{Err: m.Err, Quiet: m.Named, OutputMissing: m.missing}
+	result := fanout.Result{Err: m.Err, Quiet: m.Named}
+	result.OutputMissing = WithGaps(m.missing, m.lostBytes)
 	if o := m.Order; o.ID != "" {
 		o.Schema = wire.SchemaOrder
 		result.Document = o

@@ -67,13 +67,14 @@ const (
 // watched is the state of one member.
 type watched struct {
 	batch.Member
-	index    int  // in the report
-	busy     bool // a task runs
-	started  bool // the agent has said that the order runs; the plane may not know it yet
-	fetched  bool // the output was printed, or fleet has given up on it
-	reported bool
-	missing  *wire.MissingOutput // why fleet has given up on the output
-	download noted               // the last note about the download
+	index     int  // in the report
+	busy      bool // a task runs
+	started   bool // the agent has said that the order runs; the plane may not know it yet
+	fetched   bool // the output was printed, or fleet has given up on it
+	reported  bool
+	missing   *wire.MissingOutput // why fleet has given up on the output
+	lostBytes int64               // see fanout.One.LostBytes
+	download  noted               // the last note about the download
 
 	woken    bool      // the agent was told to pick up at least once
 	deaf     bool      // telling it again is useless
@@ -90,6 +91,7 @@ type task struct {
 	pickUp    bool // otherwise the task has printed the output
 	started   bool
 	unblocked bool
+	lostBytes int64
 	err       error
 }
 
@@ -282,7 +284,7 @@ func (s *watching) startOutput(ctx context.Context, m *watched) {
 	order := m.Order.ID
 	s.tasks.Go(func() {
 		err := s.Source.Print(ctx, one, order)
-		s.finished <- task{member: m, err: errors.Join(err, flush())}
+		s.finished <- task{member: m, lostBytes: one.LostBytes, err: errors.Join(err, flush())}
 	})
 }
 
@@ -330,6 +332,7 @@ func (s *watching) finishTask(t task) {
 	}
 	s.outputs--
 	m.fetched = true
+	m.lostBytes = t.lostBytes
 	if t.err != nil && s.Report.Broken() == nil {
 		s.giveUpOutput(m, t.err)
 	}
