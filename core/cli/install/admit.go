@@ -221,6 +221,8 @@ func (opts *admitOptions) run(ctx context.Context, e *installenv.Env, c *factory
 	if err := opts.prepareFiles(ctx, e, p); err != nil {
 		return err
 	}
+	warnIfOutsideTeam(ctx, c.Call, p, client)
+
 	doc := admissionsDoc{Schema: schemaAdmissions}
 	doc.Admissions, err = opts.admitAll(ctx, plane, newcomers)
 	var machines []lookup.Machine

@@ -63,9 +63,17 @@ confirm it with --fingerprint or --trust.
 If you are not logged in, fleet shows a short code and waits until a logged-in user approves it,
 with fleet approve CODE or on the plane's web page. The machine then belongs to that user.
 
-For unattended installs, a script needs its own user and SSH key, because a token cannot admit
-machines. Run fleet person add once, and log in with the invitation and that key. The script can
-then start with fleet login URL --key FILE, which does not prompt.
+Install unattended: a token cannot admit machines, so the recipe depends on where the script
+runs. A machine joins your team only if a team member adds it.
+
+As you, even from your crontab: run fleet login --key FILE, then fleet install --hosts FILE.
+
+In CI, Terraform or cloud-init, with an empty home directory: run fleet admit beforehand, and
+give each host its own file.
+
+On a provisioning host: add a full member with fleet team add --invite, and log in there once
+with the invitation. The script is then the same as yours. Its home directory must persist, and
+its key can run anything on every machine.
 
 ` + releasecmd.CatchUpHelp + `
 
@@ -215,6 +223,10 @@ func (opts *installOptions) installOne(ctx context.Context, e *installenv.Env, c
 	if err != nil {
 		return err
 	}
+	if loggedIn {
+		warnIfOutsideTeam(ctx, c.Call, plane, client)
+	}
+
 	// Look up IDs only, never names. Otherwise a machine could name itself after a new host, and receive the
 	// install that is meant for that host.
 	if wire.IsMachineID(o.Host) {

@@ -48,6 +48,8 @@ func (opts *installOptions) installMany(ctx context.Context, e *installenv.Env, 
 	if err != nil {
 		return err
 	}
+	warnIfOutsideTeam(ctx, e.Call.Call, p, client)
+
 	moves, err := opts.planSudo(ctx, e, p, hosts)
 	if err != nil {
 		return err

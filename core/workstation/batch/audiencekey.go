@@ -10,9 +10,11 @@ import (
 	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/fault/tooold"
 	"fleet.example/fleet/core/protocol/order"
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/printable"
 	"fleet.example/fleet/core/workstation/localstate"
 	"fleet.example/fleet/core/workstation/lookup"
+	"fleet.example/fleet/core/workstation/teamdir"
 )
 
 // fetchWithin limits how long fleet waits to fetch one machine's encryption key over SSH.
@@ -70,16 +72,43 @@ func (c *Client) findAudienceKey(ctx context.Context, m lookup.Machine) (order.A
 	if err != nil {
 		why = err.Error()
 	}
-	missing := fault.New(fault.Refused, "no_address", "an order for %s requires the machine's encryption key, which fleet cannot fetch over SSH: %s", m.Label(), why).
-		WithSteps(remedy.Fix("run agentd id --audience on the machine, then run this on your workstation with the output as ADDRESS", "host", "audience", name, "ADDRESS").WithPlaceholder())
-	if c.Plane.Team() != nil { // a colleague's workstation usually has the key, which saves a trip to the machine
-		visit := missing.Steps()[0]
-		visit.Text = "only if that does not help, " + visit.Text
-		missing = missing.WithSteps(remedy.Fix("ask the user who admitted the machine to run", "team", "save", "--all"), visit)
-	} else if reports, _ := c.Client.Signers(ctx, []string{m.ID}); reports[m.ID].Team != nil { // on an error, keep only the hint to fetch the key by hand
-		missing = missing.WithSteps(remedy.Look("the machine's team has its encryption key; to see how to join the team from this workstation", "overview")).AddSteps(missing.Steps()...)
+	missing := fault.New(fault.Refused, "no_address", "an order for %s requires the machine's encryption key, which fleet cannot fetch over SSH: %s", m.Label(), why)
+
+	reports, _ := c.Client.Signers(ctx, []string{m.ID}) // without a report, the steps are less specific
+	entry, _ := c.Plane.Entries().Get(m.ID)
+	steps := missingKeySteps(name, c.Plane.Team().Mode(), entry.ID != "", reports[m.ID])
+	return order.AudienceKey{}, c.Plane.Membership().OrPull(missing.WithSteps(steps...))
+}
+
+// missingKeySteps says how to get a machine's encryption key. hasEntry means that the team's directory lists the machine.
+func missingKeySteps(name string, mode teamdir.Mode, hasEntry bool, report wire.MachineSigners) []remedy.Step {
+	visit := func(condition string) remedy.Step {
+		const how = "run agentd id --audience on the machine, then run this on your workstation with the output as ADDRESS"
+		return remedy.Fix(condition+how, "host", "audience", name, "ADDRESS").WithPlaceholder()
 	}
-	return order.AudienceKey{}, c.Plane.Membership().OrPull(missing)
+	reportsNoTeam := report.Team == nil && len(report.Signers) > 0
+
+	switch {
+	case mode.HasChain() && reportsNoTeam && !hasEntry:
+		return []remedy.Step{
+			remedy.Fix("the machine is outside your team; to add it, confirm its host key", "trust", "USER@HOST").WithPlaceholder(),
+			remedy.Fix("link it", "host", "link", name, "USER@HOST").WithPlaceholder(),
+			visit("or, without SSH, if your key is one of its signers, "),
+			remedy.Fix("then send it the member list", "team", "sync", name),
+			remedy.Look("it gets releases after you confirm its labels; to see how", "team", "status"),
+		}
+	case mode != teamdir.NoTeam: // a colleague's workstation usually has the key, which saves a trip to the machine
+		return []remedy.Step{
+			remedy.Fix("ask the user who admitted the machine to run", "team", "save", "--all"),
+			visit("only if that does not help, "),
+		}
+	case report.Team != nil:
+		return []remedy.Step{
+			remedy.Look("the machine's team has its encryption key; to see how to join the team from this workstation", "overview"),
+			visit(""),
+		}
+	}
+	return []remedy.Step{visit("")}
 }
 
 // fetchAudienceKey asks the agent for its encryption key over SSH, and stores it. The response can be trusted because the
