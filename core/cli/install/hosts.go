@@ -13,6 +13,7 @@ import (
 	"os"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"unicode"
@@ -24,6 +25,8 @@ import (
 	"fleet.example/fleet/core/ssh/hostkey"
 	"fleet.example/fleet/core/ssh/sshconfig"
 	"fleet.example/fleet/core/text/nameset"
+	"fleet.example/fleet/core/text/naming"
+	"fleet.example/fleet/core/text/phrase"
 	"fleet.example/fleet/core/text/textfile"
 )
 
@@ -41,6 +44,7 @@ type hostList struct {
 	hosts          []install.Options
 	source         string // where the hosts come from, for errors
 	mistakes       []string
+	unusableNames  []string          // quoted; see nameOption
 	hostAt, nameAt map[string]string // where each host and each name was seen
 }
 
@@ -51,6 +55,26 @@ func newHostList(base install.Options) *hostList {
 // refuse records a mistake. "where" is a place such as "line 3".
 func (l *hostList) refuse(where string, err error) {
 	l.mistakes = append(l.mistakes, fmt.Sprintf("%s of %s: %s", where, l.source, err))
+}
+
+// nameOption returns the option that names a machine after its entry in a table or an inventory. It returns nil if that
+// is not a valid name, and the machine then gets its default name. "address" is the entry's separate address, or "".
+func (l *hostList) nameOption(host, address string) []string {
+	if naming.CheckName(host) == nil {
+		return []string{"name=" + host}
+	}
+
+	if address != "" && address != host {
+		l.unusableNames = append(l.unusableNames, strconv.Quote(host))
+	}
+	return nil
+}
+
+func (l *hostList) warnOfUnusableNames(c *command.Call) {
+	if len(l.unusableNames) > 0 {
+		c.Notef("warning: ignoring invalid machine names, so these hosts get default names: %s; %s",
+			phrase.Names(l.unusableNames), wire.ErrName)
+	}
 }
 
 // full reports whether the list has too many errors or hosts to continue reading.
@@ -263,8 +287,8 @@ func setHostOption(o *install.Options, word string) error {
 		o.Sudo, err = parseYesNo(k, v)
 		return err
 	case ok && strings.EqualFold(kind, "label") && label != "":
-		if err := cmp.Or(wire.CheckName(label), wire.CheckLabelValue(v)); err != nil {
-			return fmt.Errorf("invalid label %q: %w", label+"="+v, err)
+		if err := naming.CheckLabelSyntax(label, v); err != nil {
+			return err
 		}
 		o.Labels[label] = v
 	default:
@@ -321,6 +345,8 @@ func readHosts(ctx context.Context, c *command.Call, o install.Options, file str
 	case file != "-" && isProgram(file, saved):
 		return nil, fault.Usagef("the hosts file is a program, and fleet does not run it").
 			WithHint("%s | %s", command.Quote("ansible-inventory", "-i", file, "--list"), c.Again(command.TypedFlag{Name: "hosts", Value: "-", Valued: true}))
+	case isStaticJSON(text):
+		return readInventory(ctx, c, o, file)
 	case bytes.HasPrefix(bytes.TrimSpace(text), []byte("{")):
 		return parseInventory(c, o, text, ansibleDefaults{})
 	case isTable(file, text):

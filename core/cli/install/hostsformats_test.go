@@ -94,6 +94,27 @@ ignoring these inventory variables: ansible_password
 	if got := hostsIn(t, "hosts", []byte(inventory)); strings.ReplaceAll(got, "yes,", "yes ") != want {
 		t.Errorf("got\n%s", got)
 	}
+
+	const static = `{"all": {"children": {"web": {"hosts": {"web1": {"ansible_host": "10.0.0.5"}}}}}}`
+	if got, want := hostsIn(t, "hosts.json", []byte(static)), "10.0.0.5 web1 group.web=yes\n"; got != want {
+		t.Errorf("a static JSON inventory: got %q, want %q", got, want)
+	}
+}
+
+func TestHostsFileExplainsWhatItCannotUse(t *testing.T) {
+	const warning = `10.0.0.5` + "\n" + `warning: ignoring invalid machine names, so these hosts get default names: "web 1"`
+	for _, c := range []struct{ name, text, want string }{
+		{"name in a table", "host,ip\nweb 1,10.0.0.5\n", warning},
+		{"name in an inventory", `{"all": ["web 1"], "_meta": {"hostvars": {"web 1": {"ansible_host": "10.0.0.5"}}}}`, warning},
+		{"label value", "web 'label.site=New York'", `invalid label "site=New York": a value can have`},
+		{"other JSON", `{"version": 4}`, "unexpected JSON number"},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			if got := hostsIn(t, "hosts", []byte(c.text)); !strings.Contains(got, c.want) {
+				t.Errorf("got %q, want %q", got, c.want)
+			}
+		})
+	}
 }
 
 const listedInventory = `{"_meta": {"hostvars": {"a": {"ansible_host": "{{ lookup }}"}}}, "all": {"children": ["g"]}, "g": {"hosts": ["a"], "children": ["all"]}}`

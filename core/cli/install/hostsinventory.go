@@ -25,7 +25,6 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/ssh/sshconfig"
 	"fleet.example/fleet/core/text/nameset"
-	"fleet.example/fleet/core/text/naming"
 )
 
 // This file reads hosts from an Ansible inventory. ansible-inventory parses it, because only Ansible knows all of its
@@ -35,6 +34,22 @@ import (
 // Every such line is a mistake in fleet's own format.
 func isInventory(text []byte) bool {
 	return regexp.MustCompile(`(?m)^\s*(\[[A-Za-z_][\w.-]*(:vars|:children)?\]\s*([#;].*)?$|[^#\n]*\sansible_\w+=|---\s*$|(hosts|children|plugin):)`).Match(text)
+}
+
+// isStaticJSON reports whether a text is a YAML inventory in JSON syntax. Its hosts and children are objects, whereas
+// ansible-inventory --list prints arrays.
+func isStaticJSON(text []byte) bool {
+	var groups map[string]struct{ Hosts, Children json.RawMessage }
+	if json.Unmarshal(text, &groups) != nil {
+		return false
+	}
+
+	for _, group := range groups {
+		if bytes.HasPrefix(group.Hosts, []byte("{")) || bytes.HasPrefix(group.Children, []byte("{")) {
+			return true
+		}
+	}
+	return false
 }
 
 const inventoryWithin = 2 * time.Minute
@@ -231,9 +246,14 @@ var sshArgumentSettings = []string{"ssh_args", "ssh_common_args", "ssh_extra_arg
 // parseInventory reads the output of ansible-inventory --list. Each group of a host becomes the label group.NAME=yes.
 func parseInventory(c *command.Call, base install.Options, text []byte, defaults ansibleDefaults) ([]install.Options, error) {
 	var groups map[string]inventoryGroup
-	if err := json.NewDecoder(bytes.NewReader(text)).Decode(&groups); err != nil {
-		return nil, fault.Usagef("the hosts file is not the output of ansible-inventory --list: %s", err)
+	err := json.NewDecoder(bytes.NewReader(text)).Decode(&groups)
+	if mismatch, is := errors.AsType[*json.UnmarshalTypeError](err); is {
+		err = fmt.Errorf("unexpected JSON %s in %s", mismatch.Value, cmp.Or(mismatch.Field, "a group"))
 	}
+	if err != nil {
+		return nil, fault.Usagef("the hosts file is neither an Ansible inventory nor the output of ansible-inventory --list: %s", err)
+	}
+
 	memberships := groupsOfHosts(groups)
 	depths := depthsOfGroups(groups)
 	base.FromInventory = true
@@ -275,6 +295,7 @@ func parseInventory(c *command.Call, base install.Options, text []byte, defaults
 	if dropped["ansible_become"] {
 		c.Notef("the agents will run under the login accounts; to run them as root, add --sudo")
 	}
+	list.warnOfUnusableNames(c)
 	return list.result()
 }
 
@@ -290,9 +311,7 @@ func addInventoryHost(list *hostList, host string, variables inventoryVariables,
 		return err
 	}
 	words := []string{destinationOf(cmp.Or(user, defaults.user, route.user), cmp.Or(address, host), cmp.Or(port, defaults.port, route.port))}
-	if naming.CheckName(host) == nil { // a host that goes by its address gets its own host name
-		words = append(words, "name="+host)
-	}
+	words = append(words, list.nameOption(host, address)...)
 	for _, group := range groups {
 		if wire.CheckName("group."+group) == nil {
 			words = append(words, "label.group."+group+"=yes")

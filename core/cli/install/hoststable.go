@@ -111,8 +111,10 @@ func parseTable(c *command.Call, base install.Options, text []byte) ([]install.O
 		}
 		line, _ := r.FieldPos(0)
 		where := fmt.Sprintf("line %d", line)
-		switch words, err := rowWords(columns, cells); {
-		case strings.HasPrefix(cells[0], "sep="), sameHeader(columns, cells): // two exports were joined
+		if strings.HasPrefix(cells[0], "sep=") || sameHeader(columns, cells) {
+			continue // two exports were joined
+		}
+		switch words, err := list.rowWords(columns, cells); {
 		case isHeader(cells):
 			list.refuse(where, errors.New("unexpected second header; all rows must use the columns of the first line"))
 		case err != nil:
@@ -121,6 +123,7 @@ func parseTable(c *command.Call, base install.Options, text []byte) ([]install.O
 			list.add(where, words, sshconfig.Flags{})
 		}
 	}
+	list.warnOfUnusableNames(c)
 	return list.result()
 }
 
@@ -140,7 +143,7 @@ func isHeader(cells []string) bool {
 }
 
 // rowWords returns a row as the words of a line in fleet's own format, or nil for an empty row.
-func rowWords(columns, cells []string) ([]string, error) {
+func (l *hostList) rowWords(columns, cells []string) ([]string, error) {
 	value := map[string]string{}
 	var options []string
 	for i, cell := range cells {
@@ -161,8 +164,8 @@ func rowWords(columns, cells []string) ([]string, error) {
 		return nil, errors.New("the host is missing")
 	}
 	hasName := slices.ContainsFunc(options, func(option string) bool { return strings.HasPrefix(option, "name=") })
-	if value["address"] != "" && value["host"] != "" && !hasName && naming.CheckName(value["host"]) == nil { // as in an inventory
-		options = append(options, "name="+value["host"])
+	if value["address"] != "" && value["host"] != "" && !hasName { // as in an inventory
+		options = append(options, l.nameOption(value["host"], value["address"])...)
 	}
 	return append([]string{destinationOf(value["user"], cmp.Or(value["address"], value["host"]), value["port"])}, options...), nil
 }

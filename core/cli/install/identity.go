@@ -32,8 +32,11 @@ func (o *identityOptions) parseLabels(c *command.Call) (map[string]string, error
 	out := map[string]string{}
 	for _, a := range o.labels {
 		k, v, ok := strings.Cut(a, "=")
-		if !ok || wire.CheckName(k) != nil || wire.CheckLabelValue(v) != nil {
+		if !ok {
 			return nil, fault.Usagef("label %q is not KEY=VALUE", a)
+		}
+		if err := naming.CheckLabelSyntax(k, v); err != nil {
+			return nil, fault.Usagef("%w", err)
 		}
 		naming.WarnOfUnknownLabel(k, c.Notef)
 		out[k] = v

@@ -125,10 +125,17 @@ func labelRequest(args []string) (wire.LabelRequest, error) {
 			}
 		}
 		switch {
-		case set && wire.CheckName(k) == nil && wire.CheckLabelValue(v) == nil:
+		case set:
+			if err := naming.CheckLabelSyntax(k, v); err != nil {
+				return req, fault.Usagef("%w", err)
+			}
 			req.Set[k] = v
-		case !set && strings.HasSuffix(a, "-") && wire.CheckName(strings.TrimSuffix(a, "-")) == nil:
-			req.Remove = append(req.Remove, strings.TrimSuffix(a, "-"))
+		case strings.HasSuffix(a, "-"):
+			key := strings.TrimSuffix(a, "-")
+			if err := naming.CheckLabelSyntax(key, ""); err != nil {
+				return req, fault.Usagef("%w", err)
+			}
+			req.Remove = append(req.Remove, key)
 		default:
 			return req, fault.Usagef("label %q is neither KEY=VALUE nor KEY-", a)
 		}

@@ -47,14 +47,27 @@ func CheckName(name string) error {
 	return checkNoAddress(name)
 }
 
+// CheckLabelSyntax checks the characters and length of a label's key and value. The error says which of them is wrong.
+func CheckLabelSyntax(key, value string) error {
+	if err := wire.CheckName(key); err != nil {
+		return fmt.Errorf("invalid label key %.64q: %w", key, err)
+	}
+	if wire.CheckLabelValue(value) != nil {
+		return fmt.Errorf("invalid label %.130q: %w", key+"="+value, errLabelValue)
+	}
+	return nil
+}
+
+var errLabelValue = errors.New("a value can have up to 63 characters from A-Z, a-z, 0-9, '.', '_' and '-', and cannot be a machine ID")
+
 // CheckLabels validates a machine's labels.
 func CheckLabels(labels map[string]string) error {
 	if len(labels) > MaxLabels {
 		return ErrTooManyLabels
 	}
 	for _, key := range slices.Sorted(maps.Keys(labels)) {
-		if wire.CheckName(key) != nil || wire.CheckLabelValue(labels[key]) != nil {
-			return fmt.Errorf("label %.64q: %w", key, wire.ErrName)
+		if err := CheckLabelSyntax(key, labels[key]); err != nil {
+			return err
 		}
 		if err := checkNoAddress(labels[key]); err != nil {
 			return fmt.Errorf("label %s: %w", key, err)
