@@ -117,6 +117,9 @@ func TestGuessedCommandGetsRealCommandLine(t *testing.T) {
 		if strings.Contains(guess, " --") { // a flag has no help page of its own
 			lines = map[string]string{guess: step.Command}
 		}
+		if guess == "hosts" { // it is also a help topic
+			delete(lines, "help hosts")
+		}
 		for line, want := range lines {
 			if said, exit := printed(line); exit != 2 || !strings.Contains(said, want+"\n") {
 				t.Errorf("fleet %s: exit %d: %s", line, exit, said)

@@ -18,6 +18,10 @@ var guesses = map[string]remedy.Step{
 	"add":              addMachine,
 	"join":             addMachine,
 	"enroll":           addMachine,
+	"init":             remedy.Fix("to set up a server", "setup", "USER@HOST").WithPlaceholder(),
+	"hosts":            listMachines,
+	"machines":         listMachines,
+	"nodes":            listMachines,
 	"reboot":           remedy.Fix("to reboot a machine and wait for it", "run", "MACHINE", "--reboot", "--", "true").WithPlaceholder(),
 	"ping":             remedy.Look("to see when each machine last checked in", "ls"),
 	"top":              remedy.Look("to see each machine's load and free memory", "ls", "-o", "wide"),
@@ -39,3 +43,5 @@ var guesses = map[string]remedy.Step{
 }
 
 var addMachine = remedy.Fix("to add a machine over SSH, use fleet install HOST; without SSH", "admit", "MACHINE").WithPlaceholder()
+
+var listMachines = remedy.Look("to list the machines", "ls")

@@ -85,6 +85,13 @@ func TestGateRotation(t *testing.T) { // R26
 	if got := w.checkWithGate("fg_thatisnotthetoken"); got != http.StatusUnauthorized {
 		t.Errorf("a check with a wrong gate token gets status %d", got)
 	}
+	if r := w.run("fleet", "ls", "--presence", "present"); r.exit != 0 || r.err != "" {
+		t.Errorf("got %s, want no warning about machines that have caught up", r)
+	}
+	w.must("fleet", "admit", "unheard", "--out", w.dir+"/admissions")
+	w.checkWithGate("fg_thatisnotthetoken")
+	w.fails(0, "wrong gate token", "ls")
+	w.must("fleet", "delete", "unheard")
 
 	if err := asleep.PowerOff(t.Context()); err != nil {
 		t.Fatal(err)

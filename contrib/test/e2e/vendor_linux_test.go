@@ -78,7 +78,7 @@ func TestVendorShipsServiceManager(t *testing.T) { // R40
 		}
 		dana.types("/opt/fleet-host plugin install --system /opt/fleet-service-acme", 9, "only root")
 		root.types("umask 077; env -i /opt/fleet-host plugin install --system /opt/fleet-service-acme", 0, "installed")
-		dana.types("/opt/fleet-host plugin ls | grep /usr/lib/fleet/plugins/fleet-service-acme", 0, "taken")
+		dana.types("/opt/fleet-host plugin ls | grep /usr/lib/fleet/plugins/fleet-service-acme", 0, "active")
 		dana.types("/opt/fleet-host plugin test acme", 0, "ok")
 		dana.types("/opt/fleet-host plugin rm acme", 5, "sudo fleet plugin rm --system acme")
 		root.types("chmod o+w /usr/lib/fleet/plugins/vendors.lock", 0, "")

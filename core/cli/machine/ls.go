@@ -211,13 +211,18 @@ func printMachines(ctx context.Context, c *command.Call, layout listLayout, sour
 		add = func(m *wire.Machine, _ int) error { return sorter.add(m) }
 	}
 
+	var refused *wire.GateRefused // until it is reported
 	addPage := func(page wire.Machines, memory int) error {
 		if out.Head == nil {
-			noteRefused(c, page)
+			refused = page.GateRefused
 			out.Head = wire.Machines{Schema: wire.SchemaMachines, PlaneTime: page.PlaneTime, GateRefused: page.GateRefused, Machines: []wire.Machine{}}
 		}
 		for i := range page.Machines {
 			m := &page.Machines[i]
+			if refused != nil && m.Presence != wire.Present {
+				noteRefused(c, refused)
+				refused = nil
+			}
 			if c.JSONLines {
 				m.Schema = wire.SchemaMachine
 			}
@@ -235,9 +240,9 @@ func printMachines(ctx context.Context, c *command.Call, layout listLayout, sour
 }
 
 // noteRefused reports how many requests the plane has refused because their gate token was wrong. This
-// explains why some running machines may be listed as absent.
-func noteRefused(c *command.Call, list wire.Machines) {
-	if g := list.GateRefused; g != nil {
-		c.Notef("%[1]s refused because of a wrong gate token (counted since %[2]s); machines with a wrong token are listed as absent", phrase.Count(int(g.Requests), "request was", "requests were"), g.Since.Shown())
-	}
+// explains why some running machines may be listed as absent. If all machines are present, those that were refused
+// have already fetched the current token.
+func noteRefused(c *command.Call, g *wire.GateRefused) {
+	c.Notef("%s refused because of a wrong gate token (counted since %s); machines with a wrong token are listed as absent",
+		phrase.Count(int(g.Requests), "request was", "requests were"), g.Since.Shown())
 }

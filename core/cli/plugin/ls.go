@@ -3,6 +3,8 @@ package plugin
 import (
 	"context"
 	"fmt"
+	"path/filepath"
+	"slices"
 	"strings"
 
 	"fleet.example/fleet/core/cli/support/installenv"
@@ -19,6 +21,9 @@ func listCommand(b installenv.Build) *command.Command {
 		Run:     factory.Run(installenv.With(b, runList)),
 	}
 }
+
+// ownPrograms are installed next to the first-party plugins, but are not plugins.
+var ownPrograms = []string{"fleet-host", "fleet-plugins"}
 
 func runList(_ context.Context, e *installenv.Env, c *factory.Call) error {
 	doc, err := e.Catalog.List()
@@ -37,14 +42,20 @@ func runList(_ context.Context, e *installenv.Env, c *factory.Call) error {
 		}
 	}
 	for _, p := range doc.Paths {
+		state := p.State
 		why := p.Why
 		switch p.State {
 		case plugin.StateTaken:
+			state = "active"
 			why = version[p.Path]
+		case plugin.StateIgnored:
+			if slices.Contains(ownPrograms, filepath.Base(p.Path)) {
+				continue
+			}
 		case plugin.StateSearched, plugin.StateAbsent:
 			why = p.Source
 		}
-		rows = append(rows, []string{p.Path, p.State, why})
+		rows = append(rows, []string{p.Path, state, why})
 	}
 	return c.Table(rows)
 }
