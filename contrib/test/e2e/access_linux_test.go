@@ -104,6 +104,9 @@ func (w *world) collectsEachDaysFile(h *lab.Host) {
 		w.t.Errorf("these days are still pending: %v, %v", pending, err)
 	}
 
+	pull.fails(3, "files were deleted", "order", "output", "data-1", "--to", w.dir+"/again")
+	pull.says("no fetched files", "order", "free", "data-late")
+
 	w.sh(h, "root", "echo today >/srv/data/today.csv; chmod a+r /srv/data/today.csv")
 	pull.runsCIRecipes()
 

@@ -52,6 +52,7 @@ func (w *world) awaitBatch(id, what string, reached func(wire.Batch) bool) (b wi
 func TestRolloutGuideWorks(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
+	w.startTeam()
 	h, names := w.installAccounts(3)
 	page, err := os.ReadFile("../../../docs/guides/orders.md")
 	if err != nil {

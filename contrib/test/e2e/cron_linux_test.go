@@ -38,6 +38,7 @@ func (w *world) cronRuns(h *lab.Host) (exits, mail string) {
 func TestCrontabOfGuideMailsOnlyWhatNeedsPerson(t *testing.T) { // R26
 	t.Parallel()
 	w := newWorld(t)
+	w.startTeam()
 	gate := w.dir + "/gate"
 	w.must("planed", "gate", "new", gate)
 	w.args = append(w.args, "--gate-token-file", gate)

@@ -25,6 +25,29 @@ func (w *world) followsDailyGuides(h *lab.Host, names []string) {
 	}
 	w.typesSection(w.guide("scripts"), introduction)
 	w.typesSection(w.guide("rotation"), "Credentials")
+
+	examples := w.sectionCommands(readMatching(w.t, "../../../docs/reference/agent-api.md"), "Examples")
+	w.wantSequence(w.must("fleet", "exec", "box", "--", "sh", "-euc", examples), `"state":"running"`, `"code":0`, "Linux\n", "NAME=")
+	w.savesDumpWithGap()
+}
+
+// savesDumpWithGap reads an order's output after the machine has deleted its start (R39).
+func (w *world) savesDumpWithGap() {
+	const run = "fleet --strict run -n box --id dump -- head -c 70000000 /dev/zero"
+	for _, c := range []struct {
+		script string
+		exit   int
+		want   string
+	}{
+		{run + " >/dev/null", 0, "1 ok"},
+		{run + " >dump", 1, "the command itself ran"},
+		{"fleet --strict order output dump >dump", 1, "--fetch"},
+		{"fleet order output dump --json | jq -c '.results[].output_missing'", 0, "lost_bytes"},
+	} {
+		if r := w.runScript(c.script); r.exit != c.exit || !strings.Contains(r.out+r.err, c.want) {
+			w.t.Errorf("%s: got %s, want exit %d and %q", c.script, r, c.exit, c.want)
+		}
+	}
 }
 
 // guide returns a page of docs/guides. The other arguments are pairs of a printed text and its replacement.

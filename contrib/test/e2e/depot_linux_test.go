@@ -19,6 +19,14 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
+// startTeam adds what fleet setup creates besides the plane: a depot and a team.
+func (w *world) startTeam() {
+	w.t.Helper()
+	use, _ := w.startDepot()
+	w.must("fleet", use...)
+	w.must("fleet", "team", "init", w.dir+"/team")
+}
+
 // startDepot runs fleet depot serve. It returns the arguments of the command that the depot prints.
 func (w *world) startDepot(moreKeyFiles ...string) (use []string, stop func()) {
 	w.t.Helper()

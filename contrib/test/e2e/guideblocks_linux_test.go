@@ -66,6 +66,9 @@ func (w *world) sectionBlocks(page, heading string) []string {
 	if heading != introduction {
 		_, section, _ = strings.Cut(page, "\n## "+heading+"\n")
 	}
+	if _, subsection, found := strings.Cut(page, "\n### "+heading+"\n"); found && section == "" {
+		section, _, _ = strings.Cut(subsection, "\n### ")
+	}
 	section, _, _ = strings.Cut(section, "\n## ")
 	blocks := commandBlocks(section)
 	if len(blocks) == 0 {

@@ -64,8 +64,7 @@ func (w *world) followsGuideWithoutSSH(depotDir string) {
 func TestGuideWithoutSSHWorks(t *testing.T) { // R4, R39
 	t.Parallel()
 	w := newWorld(t)
-	use, _ := w.startDepot()
-	w.must("fleet", use...)
+	w.startTeam()
 	w.followsGuideWithoutSSH(w.dir + "/depot")
 }
 

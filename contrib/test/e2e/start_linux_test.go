@@ -23,7 +23,7 @@ type guideReader struct {
 
 func newGuideReader(t *testing.T) *guideReader {
 	w := newWorld(t)
-	r := &guideReader{world: w, laptop: w.host(lab.HostSpec{Name: "laptop", Accounts: []lab.Account{{Name: "dana"}, {Name: "mo"}}})}
+	r := &guideReader{world: w, laptop: w.host(lab.HostSpec{Name: "laptop", Accounts: []lab.Account{{Name: "dana"}, {Name: "mo"}, {Name: "installer"}}})}
 	if err := os.CopyFS(r.laptop.Root()+"/opt/fleet", os.DirFS(w.bin)); err != nil {
 		t.Fatal(err)
 	}
@@ -114,7 +114,8 @@ func TestStartPageWorks(t *testing.T) {
 	t.Parallel()
 	r := newGuideReader(t)
 	debian13 := lab.HasDebian13(t)
-	box := r.host(lab.HostSpec{Name: "box", From: []string{"laptop"}, Debian13: debian13})
+	box := r.host(lab.HostSpec{Name: "box", From: []string{"laptop"}, Debian13: debian13,
+		Accounts: []lab.Account{{Name: "dana"}, {Name: "own"}, {Name: "app"}, {Name: "provisioned"}, {Name: "web"}}})
 	server := r.namedServer(debian13, map[string]*lab.Host{"box": box})
 	r.sh(r.laptop, "dana", newSSHKey)
 	r.authorize(box, "dana")
@@ -126,6 +127,10 @@ func TestStartPageWorks(t *testing.T) {
 	r.sh(server, "root", "test ! -e /usr/local/bin/planed")
 	r.types("start", "3. Add a machine")
 	r.types("start", "4. Run a command", "Linux")
+
+	r.followsReadme()
+	r.installsUnattended(box)
+	r.followsScriptRecipes()
 }
 
 func quote(s string) string { return "'" + strings.ReplaceAll(s, "'", `'\''`) + "'" }

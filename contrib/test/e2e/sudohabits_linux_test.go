@@ -34,6 +34,7 @@ type passwordServers struct {
 func TestSudoPasswordDoesNoHarm(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
+	w.startTeam()
 	const defaults = "mail_badpass, mailerpath=/opt/mailer, requiretty"
 	s := passwordServers{w, w.sudoHost(lab.HostSpec{Name: "web"}, defaults), w.sudoHost(lab.HostSpec{Name: "db"}, defaults)}
 	for _, h := range []*lab.Host{s.web, s.db} {

@@ -61,9 +61,10 @@ runuser -u fleet -- planed status --data /var/lib/fleet | grep -o 'sha256:[0-9a-
 		key := w.sh(c.office, person, "ssh-keygen -q -t ed25519 -N '' -f ~/.ssh/id_ed25519; cat ~/.ssh/id_ed25519.pub")
 		w.sh(c.site, "root", "echo "+quote(key)+" | tee -a /home/dana/.ssh/authorized_keys /home/finn/.ssh/authorized_keys")
 	}
-	c.types("dana", "fleet login --invite-file fleet.invite; fleet person add mo --role operator --out mo.invite")
+	c.types("root", "install -m 644 /home/mo/.ssh/id_ed25519.pub /opt/mo.pub")
+	c.types("dana", "fleet login --invite-file fleet.invite --new-team fleet-team; fleet team add mo --key /opt/mo.pub --invite mo.invite")
 	c.types("root", "install -o mo -m 600 /home/dana/mo.invite /home/mo/")
-	c.types("mo", "fleet login https://fleet.example.org --ca-pin $(cat /opt/pin) --invite-file mo.invite")
+	c.types("mo", "fleet login --invite-file mo.invite")
 	return c
 }
 
@@ -109,7 +110,7 @@ has $m 'agent: +%s'; has $m 'probe-acme %s, service-acme'; fleet probe $m; has $
 /home/$a/.local/share/fleet-agent/*/current/fleet-probe-acme describe | grep -F `+probe+"; done")
 }
 
-// TestPluginGuideWorks types the commands of docs/guides/plugins.md, and those for unattended installs.
+// TestPluginGuideWorks types the commands of docs/guides/plugins.md.
 func TestPluginGuideWorks(t *testing.T) { // R3, R4, R40
 	tier.BeforeRelease(t)
 	t.Parallel()
@@ -182,18 +183,22 @@ fleet update --all --or-order --downgrade-plugin probe-acme`)
 	c.nothing(c.site, "root", "ls /home/*/.local/share/fleet-agent/*/current/ | grep probe-acme")
 }
 
-// scriptCanRunAgain installs unattended, repeats that with an older fleet, and uninstalls twice.
+// scriptCanRunAgain installs as a user outside the team, repeats that with an older fleet, and uninstalls twice.
 func (c customer) scriptCanRunAgain() {
-	typed := c.sectionCommands(readMatching(c.t, "../../../docs/guides/machines.md"), "Install unattended")
-	once, script, _ := strings.Cut(typed, "export FLEET_STRICT=1\nfleet login")
-	c.types("dana", once+`fleet token add job --scope read --expires 90d --out job.token
+	const repeated = `fleet login https://fleet.example.org --key installer.key
+fleet install --hosts hosts.txt --signers signers.pub`
+
+	c.types("dana", `ssh-keygen -q -t ed25519 -N '' -f installer.key
+fleet person add installer --out installer.invite
+cat installer.key.pub ~/.ssh/id_ed25519.pub >signers.pub
+fleet token add job --scope read --expires 90d --out job.token
 exits 9 fleet install finn@box.example.net --token-file job.token; grep 'fleet help install' said`)
 	c.types("root", "cd /home/dana; install -o script -m 600 installer.* signers.pub /home/script/")
 	c.types("script", "echo finn@box.example.net name=web fingerprint="+c.fingerprint(c.site)+` >hosts.txt
 fleet artifact trust /opt/artifact-key.pub
 export FLEET_STRICT=1
-fleet login --ca-pin $(cat /opt/pin)`+script)
-	_, repeated, _ := strings.Cut(script, "# once\n")
+fleet login https://fleet.example.org --ca-pin $(cat /opt/pin) --key installer.key --invite-file installer.invite
+`+repeated)
 	c.types("script", "export FLEET_STRICT=1\n"+repeated)
 	c.types("root", "dpkg -i dist/fleet_*.deb")
 	c.types("script", `exits 0 fleet install --hosts hosts.txt --dry-run; grep -F 900.0.0 said
