@@ -65,6 +65,12 @@ func TestOneCommandServesTwoCustomers(t *testing.T) { // R51, R53
 	w.must("fleet", strings.Fields(hint)...)
 	s.wantInstalled("kiosk-2", "v1:b v2:b v2.1:b v4:b")
 	s.wantInstalled("kiosk-1", "v1:a v2:a v3:a v4:a")
+
+	// A frozen device that is admitted again keeps its version, but gets its new customer's secret.
+	w.must("fleet", "delete", "kiosk-1")
+	w.must("fleet", publish("v5")...)
+	w.install(s.near, "kiosk-1", "kiosk-1", "--label", "role=kiosk", "--label", "customer=b", "--label", "fleet.freeze=till")
+	s.wantInstalled("kiosk-1", "v1:a v2:a v3:a v4:a v4:b")
 }
 
 // wantInstalled waits until a machine has installed exactly these pairs of VERSION:SECRET.
