@@ -43,7 +43,8 @@ func withFingerprint(keys []candidate, fingerprint string) ssh.Signer {
 // IdentityAgent and IdentityFile only on demand, because that runs ssh, and can make a password manager ask to be unlocked.
 type keyring struct {
 	call       *command.Call
-	inAgents   []candidate // the keys in the ssh-agents
+	inAgents   []candidate          // the keys in the ssh-agents
+	expiries   map[string]time.Time // of the certificates in the ssh-agents, by their keys' fingerprints
 	files      []string
 	configured bool // addConfigured has run
 	closers    []func()
@@ -55,7 +56,7 @@ type keyring struct {
 
 // openKeyring connects to the ssh-agent. The keys of the keyring can sign until it is closed.
 func openKeyring(c *command.Call) *keyring {
-	k := &keyring{call: c}
+	k := &keyring{call: c, expiries: map[string]time.Time{}}
 	k.addAgent(c.Getenv("SSH_AUTH_SOCK"))
 	home := c.Getenv("HOME")
 	if home == "" {
@@ -89,6 +90,9 @@ func (k *keyring) addAgent(socket string) {
 	signers, err := fleetssh.AgentKeys(conn, agent.NewClient(conn), 2*time.Minute) // allow time to touch a security key
 	k.agentErr = err
 	for _, s := range signers {
+		if cert := fleetssh.CertificateOf(s.PublicKey()); cert != nil {
+			k.expiries[ssh.FingerprintSHA256(cert.Key)] = fleetssh.Expiry(cert)
+		}
 		key := asPlainKey(s)
 		if key != nil && withFingerprint(k.inAgents, ssh.FingerprintSHA256(key.PublicKey())) == nil {
 			k.inAgents = append(k.inAgents, candidate{key, "ssh-agent"})

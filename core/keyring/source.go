@@ -82,19 +82,22 @@ func (s *Source) Open(c *command.Call, known *localstate.Plane) (key ssh.Signer,
 		}
 	}
 	keys := openKeyring(c)
-	switch {
-	case s.read != nil:
-		key, err = keys.named(s)
-	case len(s.wanted) > 0:
-		key, err = keys.find(s.setting, s.wanted, known)
-	default:
-		key, err = keys.choose(s.setting, known)
-	}
+	key, err = s.openIn(keys, known)
 	if err = cmp.Or(c.Context().Err(), err); err != nil {
 		keys.close()
 		return nil, nil, err
 	}
 	return key, keys.close, nil
+}
+
+func (s *Source) openIn(keys *keyring, known *localstate.Plane) (ssh.Signer, error) {
+	switch {
+	case s.read != nil:
+		return keys.named(s)
+	case len(s.wanted) > 0:
+		return keys.find(s.setting, s.wanted, known)
+	}
+	return keys.choose(s.setting, known)
 }
 
 func (s *Source) namesKey() bool { return s.read != nil || len(s.wanted) > 0 }
@@ -109,6 +112,10 @@ func (s *Source) Fingerprint() string {
 	}
 	text, _ := s.read() // Open reports the error
 	public := publicKeyIn(text)
+	if public == nil && s.File() != "" && secret.IsIn(string(text)) { // PEM and PKCS #8 encrypt the public key too
+		text, _ = textfile.ReadFile(s.path+".pub", MaxFile)
+		public = publicKeyIn(text)
+	}
 	if public == nil {
 		return ""
 	}
@@ -135,6 +142,9 @@ func (s *Source) signer(inAgents []candidate) (ssh.Signer, error) {
 	load := "load this key into ssh-agent first: " + fleetssh.AddCommand(runtime.GOOS, s.path)
 	switch public := publicKeyIn(text); {
 	case errors.As(err, new(*ssh.PassphraseMissingError)):
+		if s.Fingerprint() == "" {
+			load += "\n" + fleetssh.PublicFileHint(s.path)
+		}
 		return nil, fault.New(fault.Failure, "key_encrypted", "%s is encrypted", s.path).WithHint("%s", load)
 	case public != nil && !secret.IsIn(string(text)):
 		return nil, fault.New(fault.Failure, "key_not_in_agent", "the private key for %s is not in the ssh-agent", s.path)

@@ -2,12 +2,14 @@ package ssh
 
 import (
 	"bytes"
+	"encoding/pem"
 	"errors"
 	"fmt"
 	"io/fs"
 	"net"
 	"os"
 	"runtime"
+	"slices"
 	"strings"
 	"sync"
 	"syscall"
@@ -34,8 +36,10 @@ const agentTimeout = 15 * time.Second
 
 // auth collects the SSH keys to offer when logging in to one destination.
 type auth struct {
-	config *sshconfig.Config
-	notef  func(string, ...any)
+	config   *sshconfig.Config
+	notef    func(string, ...any)
+	provider string // see sshconfig.Chain.PKCS11Providers
+	jump     bool   // the destination is a jump host
 
 	connMu sync.Mutex // protects conn and closed; never held during a wait for the ssh-agent
 	conn   net.Conn
@@ -45,7 +49,8 @@ type auth struct {
 	agent       agent.ExtendedAgent
 	binding     []byte // an encoded sshlogin.Binding for the ssh-agent, or nil
 	files       map[string]keyFile
-	encrypted   []string // key files with a passphrase
+	encrypted   []string // how to load each key file that has a passphrase
+	expired     []string // see expiryHints
 	unused      []string // why each skipped key file was unusable
 	agentErr    error
 	interrupted bool     // a signal ended the read of a file, so the login must not go on
@@ -115,10 +120,16 @@ func (a *auth) signers() ([]ssh.Signer, error) {
 	if !a.config.IdentityFileSet {
 		addFiles()
 	}
-	out = a.acceptable(a.withCertificates(out))
+	out = a.acceptable(a.withCertificates(out, agentKeys))
+	for _, f := range a.config.IdentityFiles {
+		if cert, ok := a.readPublic(f).(*ssh.Certificate); ok && pick(out, cert) == nil {
+			a.skip("the certificate %s has no usable private key: add the key with -i, or load it into ssh-agent", f)
+		}
+	}
 	if a.interrupted {
 		return nil, fault.ErrReadInterrupted
 	}
+	a.expired = expiryHints(out, time.Now())
 	a.offered = nil
 	for _, s := range out {
 		name := files[string(s.PublicKey().Marshal())]
@@ -215,8 +226,9 @@ func AgentKeys(conn net.Conn, client agent.Agent, signFor time.Duration) ([]ssh.
 
 // keyFile caches the result of reading a key file.
 type keyFile struct {
-	text []byte
-	err  error
+	text   []byte
+	err    error
+	public ssh.PublicKey // set once the private key is parsed
 }
 
 // read returns a key file's content. It caches the result, because the file may be a pipe that can be read
@@ -234,10 +246,14 @@ func (a *auth) read(path string) ([]byte, error) {
 	return f.text, f.err
 }
 
-// ParsePrivateKey is like ssh.ParsePrivateKey, but its error explains how to convert a PuTTY key.
+// ParsePrivateKey is like ssh.ParsePrivateKey, but its error explains how to convert a PuTTY key, and it
+// recognizes an encrypted PKCS #8 key.
 func ParsePrivateKey(text []byte) (ssh.Signer, error) {
 	if bytes.HasPrefix(text, []byte("PuTTY-User-Key-File")) {
 		return nil, errors.New("the key is in PuTTY's format; convert it with puttygen FILE -O private-openssh -o NEW")
+	}
+	if block, _ := pem.Decode(text); block != nil && block.Type == "ENCRYPTED PRIVATE KEY" { // PKCS #8
+		return nil, &ssh.PassphraseMissingError{}
 	}
 	return ssh.ParsePrivateKey(text)
 }
@@ -262,7 +278,9 @@ func (a *auth) file(path string, agentKeys []ssh.Signer) ssh.Signer {
 		return nil
 	}
 	if pub != nil && parsePublic(b) != nil {
-		a.skip("%s is a public key, and the ssh-agent does not hold its private key", path)
+		if CertificateOf(pub) == nil { // a certificate's key can be in another file
+			a.skip("%s is a public key, and the ssh-agent does not hold its private key", path)
+		}
 		return nil
 	}
 	st, err := os.Stat(path)
@@ -280,6 +298,7 @@ func (a *auth) file(path string, agentKeys []ssh.Signer) ssh.Signer {
 	var needs *ssh.PassphraseMissingError
 	switch {
 	case err == nil:
+		a.files[path] = keyFile{text: b, public: s.PublicKey()}
 		return s
 	case errors.As(err, &needs):
 		if needs.PublicKey != nil {
@@ -287,7 +306,11 @@ func (a *auth) file(path string, agentKeys []ssh.Signer) ssh.Signer {
 				return s
 			}
 		}
-		a.encrypted = append(a.encrypted, path)
+		hint := fmt.Sprintf("%s is encrypted: load this key into ssh-agent first (%s)", path, AddCommand(runtime.GOOS, path))
+		if a.config.IdentitiesOnly && pub == nil && needs.PublicKey == nil {
+			hint += "\n" + PublicFileHint(path)
+		}
+		a.encrypted = append(a.encrypted, hint)
 	default:
 		a.skip("cannot use the key %s: %v", path, err)
 	}
@@ -321,38 +344,17 @@ func parsePublic(b []byte) ssh.PublicKey {
 	return pub
 }
 
-func pick(agentKeys []ssh.Signer, pub ssh.PublicKey) ssh.Signer {
-	for _, s := range agentKeys {
-		if bytes.Equal(s.PublicKey().Marshal(), pub.Marshal()) {
-			return s
-		}
+func pick(keys []ssh.Signer, pub ssh.PublicKey) ssh.Signer {
+	if i := indexOf(keys, pub); i >= 0 {
+		return keys[i]
 	}
 	return nil
 }
 
-// withCertificates prepends a signer for each certificate that matches one of the keys. Certificates are read
-// from CertificateFile or, if that option is not set, from FILE-cert.pub.
-func (a *auth) withCertificates(keys []ssh.Signer) []ssh.Signer {
-	files := a.config.CertificateFiles
-	if len(files) == 0 {
-		for _, f := range a.config.IdentityFiles {
-			files = append(files, f+"-cert")
-		}
-	}
-	var out []ssh.Signer
-	for _, f := range files {
-		pub := a.readPublic(f)
-		cert, ok := pub.(*ssh.Certificate)
-		if !ok {
-			continue
-		}
-		if s := pick(keys, cert.Key); s != nil {
-			if cs, err := ssh.NewCertSigner(cert, s); err == nil {
-				out = append(out, cs)
-			}
-		}
-	}
-	return append(out, keys...)
+// PublicFileHint tells how to create FILE.pub for a key file whose public key is encrypted too.
+func PublicFileHint(file string) string {
+	return fmt.Sprintf("fleet needs the public key to find it there: ssh-keygen -y -f %s >%s",
+		hostshell.CommandLine([]string{file}), hostshell.CommandLine([]string{file + ".pub"}))
 }
 
 // AddCommand tells how to load key files into the ssh-agent on a system. A Mac's ssh-agent is empty after each boot, even
@@ -365,6 +367,21 @@ func AddCommand(goos string, files ...string) string {
 	return add
 }
 
+// likelyCauses returns the hints that apply to any refused login: expired certificates, and a token that fleet cannot use.
+func (a *auth) likelyCauses() []string {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+
+	lines := slices.Clone(a.expired)
+	if a.provider != "" {
+		lines = append(lines, "fleet does not use PKCS11Provider, so load the token into ssh-agent: ssh-add -s "+hostshell.CommandLine([]string{a.provider}))
+		if a.config.IdentitiesOnly {
+			lines = append(lines, "with IdentitiesOnly, also save the token's line from ssh-add -L to a file, and name that file in IdentityFile")
+		}
+	}
+	return lines
+}
+
 // hint suggests how to fix a refused login. The parameter keyRefused is true if the server accepts public
 // keys, but refused all that were offered.
 func (a *auth) hint(keyRefused bool) string {
@@ -374,7 +391,7 @@ func (a *auth) hint(keyRefused bool) string {
 	case len(a.config.MissingIdentities) > 0:
 		return fmt.Sprintf("key file %s does not exist: restore it, or specify another key with IdentityFile in ~/.ssh/config", a.config.MissingIdentities[0])
 	case len(a.encrypted) > 0:
-		return fmt.Sprintf("%s is encrypted: load this key into ssh-agent first (%s)", a.encrypted[0], AddCommand(runtime.GOOS, a.encrypted[0]))
+		return a.encrypted[0]
 	case len(a.offered) == 0 && a.agentErr != nil:
 		return "no SSH key is available, and fleet cannot connect to the ssh-agent: " + a.agentErr.Error()
 	case len(a.unused) > 0:

@@ -5,10 +5,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"net"
-	"os"
 	"runtime"
-	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -18,11 +17,10 @@ import (
 	"golang.org/x/crypto/ssh"
 
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/protocol/wire/macprivacy"
 	"fleet.example/fleet/core/ssh/hostkey"
 	"fleet.example/fleet/core/ssh/sshconfig"
-	"fleet.example/fleet/core/system/hostshell"
+	"fleet.example/fleet/core/text/printable"
 	"fleet.example/fleet/plugins/sdk/sshlogin"
 )
 
@@ -51,6 +49,10 @@ type Params struct {
 	keyOnly bool
 	// Notef receives the messages that a person sees under -v. It can be nil.
 	Notef func(format string, args ...any)
+	// Output receives the server's banner if the login stalls or fails. It can be nil.
+	Output io.Writer
+	// provider is the host's PKCS11Provider, for hints.
+	provider string
 }
 
 const (
@@ -138,6 +140,8 @@ func dial(ctx context.Context, p Params) (*Conn, error) {
 	defer peer.Close()
 	defer context.AfterFunc(ctx, peer.Close)() // on cancellation, unblock any pending ssh-agent request
 	c.peer, peer.search, peer.Args = peer, p.search, p.Args
+	peer.auth.provider = p.provider
+	banner := &sshlogin.Banner{Server: p.Config.String(), Show: p.showBanner}
 	login := &sshlogin.Login{}
 	var keyErr error
 	conf := &ssh.ClientConfig{
@@ -158,8 +162,9 @@ func dial(ctx context.Context, p Params) (*Conn, error) {
 			c.Key, c.Pinned, c.Evidence = key, peer.Pinned, peer.Evidence
 			return keyErr
 		},
-		ClientVersion: "SSH-2.0-fleet",
-		AuthCallback:  login.Next,
+		ClientVersion:  "SSH-2.0-fleet",
+		AuthCallback:   login.Next,
+		BannerCallback: banner.Add,
 	}
 	if err := setAlgorithms(conf, p.Config); err != nil {
 		return nil, err
@@ -192,7 +197,9 @@ func dial(ctx context.Context, p Params) (*Conn, error) {
 	}
 	timed := &rttConn{Conn: identified}
 	raw = timed
-	if err := c.handshake(ctx, raw, conf); err != nil {
+	err = c.handshake(ctx, raw, conf)
+	banner.End(err != nil && ctx.Err() == nil)
+	if err != nil {
 		raw.Close()
 		if keyErr != nil {
 			return nil, keyErr
@@ -206,6 +213,12 @@ func dial(ctx context.Context, p Params) (*Conn, error) {
 	}
 	c.start(timed.roundTrip())
 	return c, nil
+}
+
+func (p Params) showBanner(text string) {
+	if p.Output != nil {
+		io.WriteString(printable.Lines(p.Output), text)
+	}
 }
 
 // start begins to watch a connection that has logged in.
@@ -303,46 +316,6 @@ func (c *Conn) explain(err error) error {
 	default:
 		return unreachable(c.Config, errors.New(text))
 	}
-}
-
-// Refused returns the error for a refused login, given the error text of the handshake.
-func (p *Peer) Refused(text string) error {
-	f := fault.New(fault.Unreachable, wire.CodeAuthFailed, "cannot log in to %s: %s", p.Config, strings.TrimPrefix(text, "ssh: handshake failed: "))
-	if strings.Contains(text, sshlogin.TooMany) {
-		return f.WithHint("the server disconnected before fleet had tried all keys: set IdentityFile in ~/.ssh/config so that the right key is tried first,\n" +
-			"or set IdentitiesOnly yes, so that the ssh-agent's other keys are not offered")
-	}
-	// The text ends with "Permission denied (METHODS)" only if the server refused all offered keys.
-	// In all other cases, sshlogin.Refusal adds a reason after the closing parenthesis.
-	if hint := p.withPasswordHint(p.auth.hint(strings.HasSuffix(text, ")")), text); hint != "" {
-		return f.WithHint("%s", hint)
-	}
-	return f
-}
-
-// withPasswordHint extends the hint about keys if the host offers a password login. It reads the text of an sshlogin.Refusal,
-// because only that text arrives from a transport plugin.
-func (p *Peer) withPasswordHint(keyHint, text string) string {
-	_, list, _ := strings.Cut(text, "Permission denied (")
-	list, reason, _ := strings.Cut(list, ")")
-	methods := strings.Split(list, ",")
-	offersPassword := slices.Contains(methods, "password") || slices.Contains(methods, "keyboard-interactive")
-	if !offersPassword || strings.Contains(reason, "accept") { // the host has the key already
-		return keyHint
-	}
-	argv := []string{"ssh-copy-id", "-p", strconv.Itoa(p.Config.Port)}
-	hasPublicFile := func(key string) bool { // ssh-copy-id needs that file, and does not read IdentityFile
-		_, err := os.Stat(key + ".pub")
-		return err == nil
-	}
-	if i := slices.IndexFunc(p.Config.IdentityFiles, hasPublicFile); i >= 0 && p.Config.IdentityFileSet {
-		argv = append(argv, "-i", p.Config.IdentityFiles[i])
-	}
-	install := hostshell.CommandLine(append(argv, p.Config.User+"@"+p.Config.Alias))
-	if !slices.Contains(methods, "publickey") { // no key was tried, so keyHint would mislead
-		return "set PubkeyAuthentication yes in the host's sshd_config, then install your key: " + install
-	}
-	return strings.TrimSpace(keyHint + "\nif you log in with a password, install your key first: " + install)
 }
 
 // Lost returns an error if the connection was lost at a jump host or because a proxy

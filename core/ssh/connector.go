@@ -30,7 +30,7 @@ type Connector struct {
 	// Notef receives the messages that a person sees under -v.
 	Notef func(format string, args ...any)
 	// Output receives the standard error of programs that carry the connection, such as a
-	// ProxyCommand.
+	// ProxyCommand, and the banners of logins that stall or fail. It must escape them.
 	Output io.Writer
 }
 
@@ -83,6 +83,8 @@ func (k *Connector) ConnectChain(ctx context.Context, chain *sshconfig.Chain, c 
 	places := PlacesOf(chain)
 	params := Params{Config: chain.Target, Pins: k.Pins, Notef: k.Notef, Chain: places[len(places)-1].Chain,
 		Dial: func(ctx context.Context, _ *sshconfig.Config) (net.Conn, error) { return route.Dial(ctx) }}
+	params.Output = k.Output
+	params.provider = chain.PKCS11Providers[chain.Target.Alias]
 	if n := len(chain.Args); n > 0 {
 		params.Args = chain.Args[n-1]
 	}

@@ -80,6 +80,8 @@ func newTransportHost(r *Route) (*transportHost, error) {
 			return nil, err
 		}
 		p.Jump, p.search = true, r.search
+		p.auth.jump = true
+		p.auth.provider = r.Chain.PKCS11Providers[c.Alias]
 		if len(r.Chain.Args) > i {
 			p.Args = r.Chain.Args[i]
 		}

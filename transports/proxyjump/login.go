@@ -16,7 +16,10 @@ import (
 )
 
 // login logs in to a hop over conn, and stores the hop's host key in l.
-func (r *route) login(ctx context.Context, hop sdk.Hop, l *link, conn net.Conn, algorithms []string) (*ssh.Client, error) {
+func (r *route) login(ctx context.Context, hop sdk.Hop, l *link, conn net.Conn, algorithms []string) (client *ssh.Client, _ error) {
+	banner := &sshlogin.Banner{Server: name(hop), Show: func(text string) { r.th.Output(ctx, []byte(text)) }}
+	defer func() { banner.End(client == nil && ctx.Err() == nil) }()
+
 	signer := &signer{th: r.th, hop: hop.ID}
 	defer signer.close()
 	watched := &sshlogin.Conn{Conn: heardConn{conn, l}}
@@ -45,7 +48,8 @@ func (r *route) login(ctx context.Context, hop sdk.Hop, l *link, conn net.Conn, 
 			l.keyRefused.Store(err != nil)
 			return err
 		},
-		AuthCallback: login.Next,
+		AuthCallback:   login.Next,
+		BannerCallback: banner.Add,
 	}
 	conf.KeyExchanges, conf.Ciphers, conf.MACs = hop.KeyExchanges, hop.Ciphers, hop.MACs
 

@@ -17,7 +17,9 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/install/artifact"
 	"fleet.example/fleet/core/install/planehost"
+	"fleet.example/fleet/core/keyring"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/printable"
 )
 
 func (s *setup) canAsk() bool { return s.call.Interactive() && !s.call.WantsJSON() }
@@ -31,6 +33,7 @@ func (s *setup) plan(ctx context.Context, hostName string, programs *artifact.Ar
 	}
 	if *r == agreed {
 		s.say("continuing the setup of %s", r.URL)
+		s.warnOfTemporaryKey()
 		return nil
 	}
 	if r.URL != agreed.URL {
@@ -39,6 +42,7 @@ func (s *setup) plan(ctx context.Context, hostName string, programs *artifact.Ar
 		}
 	}
 	s.showPlan(programs)
+	s.warnOfTemporaryKey()
 	if !s.canAsk() && !s.agent.yes && s.url == "" {
 		return fault.New(fault.Refused, "not_confirmed", "cannot prompt to confirm the URL %s; nothing was changed", r.URL).
 			WithHint("%s", s.againWith(r.URL))
@@ -105,6 +109,17 @@ func (s *setup) showPlan(programs *artifact.Artifact) {
 		s.say("  let the account %s run the agent at all times, as the machine %s", s.host.Facts.User, name)
 	}
 	s.say("Machines store the plane's URL. To use a different one, such as a DNS name, pass --url.")
+}
+
+// warnOfTemporaryKey warns before a key that may be gone tomorrow becomes the only key that machines accept.
+func (s *setup) warnOfTemporaryKey() {
+	expiry := keyring.NewSource("--key", s.keyFile).TemporaryUntil(s.call.Call)
+	if expiry.IsZero() {
+		return
+	}
+
+	s.call.Notef("fleet: warning: your team's only key would be one that exists only in the ssh-agent, with a certificate that expires at %s", printable.Time(expiry))
+	s.call.Notef("If your next certificate comes with a new key, you lose access. Choose a permanent key with --key FILE, or after setup with: fleet team replace-key FILE")
 }
 
 // reachWithin is how long fleet waits for a port of the new server.

@@ -20,6 +20,9 @@ type Chain struct {
 	// even if another process starts it. They are empty if there is no ProxyCommand.
 	Environ []string `json:",omitempty"`
 	Dir     string   `json:",omitempty"`
+	// PKCS11Providers holds the PKCS11Provider of each alias that has one, for hints. It is not part of Config, because
+	// clients and muxes of all versions must compute the same digest of a Config.
+	PKCS11Providers map[string]string `json:",omitempty"`
 }
 
 // First returns the hop that fleet itself connects to.
@@ -72,6 +75,14 @@ func (r Resolver) Chain(ctx context.Context, dest string, f Flags) (*Chain, erro
 	}
 	if err := r.chooseTransport(c, f); err != nil {
 		return nil, err
+	}
+	for _, hop := range c.Hops() {
+		if provider := hop.dump.set("pkcs11provider"); provider != "" {
+			if c.PKCS11Providers == nil {
+				c.PKCS11Providers = map[string]string{}
+			}
+			c.PKCS11Providers[hop.Alias] = provider
+		}
 	}
 	switch {
 	case c.First().ProxyCommand == "":

@@ -115,6 +115,9 @@ func (t *tracked) Algorithms() []string {
 		return able.Algorithms()
 	}
 	key := t.PublicKey()
+	if parsed, err := ssh.ParsePublicKey(key.Marshal()); err == nil { // an ssh-agent's keys arrive unparsed
+		key = parsed
+	}
 	if c, ok := key.(*ssh.Certificate); ok {
 		key = c.Key
 	}

@@ -1,0 +1,148 @@
+package ssh
+
+import (
+	"bytes"
+	"fmt"
+	"math"
+	"slices"
+	"time"
+
+	"golang.org/x/crypto/ssh"
+
+	"fleet.example/fleet/core/text/printable"
+)
+
+// CertificateOf returns key as a certificate, or nil if it is a plain key. Unlike a type assertion, it also
+// recognizes the unparsed keys that an ssh-agent lists.
+func CertificateOf(key ssh.PublicKey) *ssh.Certificate {
+	parsed, _ := ssh.ParsePublicKey(key.Marshal()) // nil for an unknown type
+	cert, _ := parsed.(*ssh.Certificate)
+	return cert
+}
+
+// Expiry returns when a certificate expires, or the zero time if key is a plain key or is valid forever.
+func Expiry(key ssh.PublicKey) time.Time {
+	cert := CertificateOf(key)
+	if cert == nil || cert.ValidBefore > math.MaxInt64/2 { // time.Unix would overflow
+		return time.Time{}
+	}
+	return time.Unix(int64(cert.ValidBefore), 0)
+}
+
+// withCertificates adds the certificates from files to keys, and decides when each certificate is offered.
+//
+// Each offer counts toward the server's MaxAuthTries, and fleet orders plain keys differently from ssh. A certificate
+// therefore passes a key only if that key is still offered no later than ssh offers it. The target has two exceptions,
+// on which working logins may depend: certificate files come first, and an RSA certificate keeps its place.
+func (a *auth) withCertificates(keys, agentKeys []ssh.Signer) []ssh.Signer {
+	files := a.config.CertificateFiles
+	if len(files) == 0 {
+		for _, f := range a.config.IdentityFiles {
+			files = append(files, f+"-cert")
+		}
+	}
+
+	var offers []ssh.Signer
+	if !a.jump {
+		offers = a.certificatesIn(files, keys)
+	}
+	for _, key := range keys {
+		keepsPlace := !a.jump && key.PublicKey().Type() == ssh.CertAlgoRSAv01
+		if keepsPlace || CertificateOf(key.PublicKey()) == nil {
+			offers = appendNew(offers, key)
+		}
+	}
+
+	fromFiles := a.certificatesIn(slices.Concat(files, a.config.IdentityFiles), slices.Concat(keys, agentKeys))
+	asSSH := a.inOrderOfSSH(slices.Concat(keys, fromFiles), agentKeys)
+	for rank, cert := range asSSH {
+		if pick(offers, cert.PublicKey()) != nil {
+			continue
+		}
+		at := len(offers)
+		for at > 0 && indexOf(asSSH, offers[at-1].PublicKey()) >= max(at, rank) {
+			at--
+		}
+		offers = slices.Insert(offers, at, cert)
+	}
+	return offers
+}
+
+// certificatesIn returns a signer for each certificate in the files that one of the keys can sign for.
+func (a *auth) certificatesIn(files []string, keys []ssh.Signer) []ssh.Signer {
+	var out []ssh.Signer
+	for _, f := range files {
+		cert, ok := a.readPublic(f).(*ssh.Certificate)
+		if !ok {
+			continue
+		}
+
+		if key := pick(keys, cert.Key); key != nil {
+			if signer, err := ssh.NewCertSigner(cert, key); err == nil {
+				out = appendNew(out, signer)
+			}
+		} else if inAgent := pick(keys, cert); inAgent != nil {
+			out = appendNew(out, inAgent)
+		}
+	}
+	return out
+}
+
+// inOrderOfSSH sorts keys as ssh offers them: CertificateFile, the identity files that the ssh-agent holds, its other
+// keys, and then each remaining identity file, followed by its certificate.
+func (a *auth) inOrderOfSSH(keys, agentKeys []ssh.Signer) []ssh.Signer {
+	var out, identities []ssh.Signer
+	appendKey := func(list []ssh.Signer, pub ssh.PublicKey) []ssh.Signer {
+		if key := pick(keys, pub); key != nil {
+			return appendNew(list, key)
+		}
+		return list
+	}
+
+	for _, f := range a.config.IdentityFiles {
+		identities = appendKey(identities, a.readPublic(f))
+		identities = appendKey(identities, a.files[f].public)
+		identities = appendKey(identities, a.readPublic(f+"-cert"))
+	}
+
+	for _, f := range a.config.CertificateFiles {
+		out = appendKey(out, a.readPublic(f))
+	}
+	for _, key := range agentKeys {
+		if pick(identities, key.PublicKey()) != nil {
+			out = appendKey(out, key.PublicKey())
+		}
+	}
+	for _, key := range slices.Concat(agentKeys, identities, keys) {
+		out = appendKey(out, key.PublicKey())
+	}
+	return out
+}
+
+// indexOf returns the position of pub in keys, or -1. pub can be nil.
+func indexOf(keys []ssh.Signer, pub ssh.PublicKey) int {
+	if pub == nil {
+		return -1
+	}
+	wanted := pub.Marshal()
+	return slices.IndexFunc(keys, func(s ssh.Signer) bool { return bytes.Equal(s.PublicKey().Marshal(), wanted) })
+}
+
+func appendNew(keys []ssh.Signer, key ssh.Signer) []ssh.Signer {
+	if indexOf(keys, key.PublicKey()) >= 0 {
+		return keys
+	}
+	return append(keys, key)
+}
+
+// expiryHints returns a line for each expired certificate among keys.
+func expiryHints(keys []ssh.Signer, now time.Time) []string {
+	var lines []string
+	for _, key := range keys {
+		if end := Expiry(key.PublicKey()); !end.IsZero() && !now.Before(end) {
+			lines = append(lines, fmt.Sprintf("your certificate %q expired at %s (%s ago): renew it, and try again",
+				CertificateOf(key.PublicKey()).KeyId, printable.Time(end), printable.Age(now.Sub(end))))
+		}
+	}
+	return lines
+}

@@ -1,0 +1,62 @@
+package sshlogin
+
+import (
+	"strings"
+	"sync"
+	"time"
+)
+
+const (
+	// stallTime is how long a login can continue after a banner before the banner is shown.
+	stallTime = 3 * time.Second
+	// maxBanner is how many bytes of a login's banners are kept.
+	maxBanner = 16 << 10
+)
+
+// Banner holds back a server's banners (RFC 4252, section 5.4) until the login stalls or fails. Most banners are legal
+// notices, but some contain a URL that the user must visit. A Banner is used for one handshake, and is safe for
+// concurrent use.
+type Banner struct {
+	// Server names the sender.
+	Server string
+	// Show receives whole lines, which it must escape. It is not called after End has returned.
+	Show func(text string)
+
+	mu       sync.Mutex
+	held     string
+	received int // bytes
+	stall    *time.Timer
+}
+
+// Add is an ssh.BannerCallback. It never fails.
+func (b *Banner) Add(message string) error {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+
+	message = message[:min(len(message), maxBanner-b.received)]
+	b.received += len(message)
+	b.held += message
+	if b.stall == nil {
+		b.stall = time.AfterFunc(stallTime, func() { b.release(true) })
+	}
+	return nil
+}
+
+// End shows the remaining text if the login failed, and discards it otherwise. Call it after the handshake.
+func (b *Banner) End(failed bool) { b.release(failed) }
+
+func (b *Banner) release(show bool) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+
+	if b.stall != nil {
+		b.stall.Stop()
+		b.stall = nil
+	}
+
+	text := strings.TrimSpace(strings.ReplaceAll(b.held, "\r\n", "\n"))
+	b.held = ""
+	if show && text != "" { // indented, so that no line passes for one of fleet's
+		b.Show("message from " + b.Server + ":\n  " + strings.ReplaceAll(text, "\n", "\n  ") + "\n")
+	}
+}
