@@ -18,7 +18,7 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/invocation/cmdflags"
-	"fleet.example/fleet/core/invocation/sudoprompt"
+	"fleet.example/fleet/core/invocation/prompt"
 	"fleet.example/fleet/core/workstation/localstate"
 	"fleet.example/fleet/core/workstation/sudo"
 	"fleet.example/fleet/core/workstation/teamdir"
@@ -64,7 +64,7 @@ func New(c *command.Call) *Factory {
 			f.globals.Plane = ""
 		}
 	}
-	f.Sudo = &sudo.Keeper{Person: sudoprompt.Prompter{Call: c, Screen: &f.Screen}, Dirs: f.Dirs}
+	f.Sudo = &sudo.Keeper{Person: prompt.Prompter{Call: c, Screen: &f.Screen}, Dirs: f.Dirs}
 	return f
 }
 

@@ -1,4 +1,4 @@
-package sudoprompt
+package prompt
 
 import "golang.org/x/sys/unix"
 

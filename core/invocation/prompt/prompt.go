@@ -1,6 +1,6 @@
-// Package sudoprompt asks the user for a sudo password, at the terminal or through SSH_ASKPASS. It must not know which
+// Package prompt asks the user for a sudo password, at the terminal or through SSH_ASKPASS. It must not know which
 // hosts get the password.
-package sudoprompt
+package prompt
 
 import (
 	"bytes"
