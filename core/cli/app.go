@@ -30,11 +30,16 @@ import (
 	"fleet.example/fleet/core/invocation/cmdflags"
 	"fleet.example/fleet/core/invocation/factory"
 	"fleet.example/fleet/core/remote/reach"
+	"fleet.example/fleet/core/ssh/askpass"
 	"fleet.example/fleet/core/workstation/localstate"
 )
 
 // Main runs a command line of fleet and returns its exit code.
 func Main(args []string, std command.IO, b installenv.Build) int {
+	if askpass.IsCall(args) {
+		return askpass.Main(args)
+	}
+
 	std.Getenv = factory.HideSecrets(std.Getenv)
 	return App(std.Getenv, b).Main(machine.OrGreeting(args), std)
 }

@@ -72,6 +72,9 @@ type Hello struct {
 	Sudo     bool               `json:"sudo,omitempty"`
 	Password *wire.SudoPassword `json:"password,omitempty"`
 
+	// Questions is the socket at which the client answers a proxy command's questions (see package askpass), or "".
+	Questions string `json:"questions,omitempty"`
+
 	// Relay replaces the SSH configuration if the machine is reached at a depot. Key is then the name of its place.
 	Relay *wire.RelayPass `json:"meeting,omitempty"`
 

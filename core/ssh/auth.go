@@ -123,7 +123,7 @@ func (a *auth) signers() ([]ssh.Signer, error) {
 	out = a.acceptable(a.withCertificates(out, agentKeys))
 	for _, f := range a.config.IdentityFiles {
 		if cert, ok := a.readPublic(f).(*ssh.Certificate); ok && pick(out, cert) == nil {
-			a.skip("the certificate %s has no usable private key: add the key with -i, or load it into ssh-agent", f)
+			a.skip("the certificate %s has no usable private key: name the key with IdentityFile, or load it into ssh-agent", f)
 		}
 	}
 	if a.interrupted {

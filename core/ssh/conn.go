@@ -17,6 +17,7 @@ import (
 	"golang.org/x/crypto/ssh"
 
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/protocol/wire/macprivacy"
 	"fleet.example/fleet/core/ssh/hostkey"
 	"fleet.example/fleet/core/ssh/sshconfig"
@@ -198,11 +199,15 @@ func dial(ctx context.Context, p Params) (*Conn, error) {
 	timed := &rttConn{Conn: identified}
 	raw = timed
 	err = c.handshake(ctx, raw, conf)
+	err = proxyLoginOf(c.stream).end(err)
 	banner.End(err != nil && ctx.Err() == nil)
 	if err != nil {
 		raw.Close()
 		if keyErr != nil {
 			return nil, keyErr
+		}
+		if fault.CodeOf(err) == wire.CodeAuthFailed {
+			return nil, err
 		}
 		// Losing a jump host or canceling the context also looks as if the server had hung up, so rule out both
 		// before blaming the server.
@@ -288,6 +293,10 @@ func (c *Conn) handshake(ctx context.Context, raw net.Conn, conf *ssh.ClientConf
 		case <-ctx.Done():
 			why = context.Cause(ctx)
 		case <-timer.C:
+			if left := proxyLoginOf(c.stream).timeLeft(limit); left > 0 {
+				timer.Reset(left)
+				continue
+			}
 			why = fmt.Errorf("no SSH handshake within %s", limit)
 		}
 	}

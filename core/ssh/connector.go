@@ -22,6 +22,8 @@ type Connector struct {
 	Transport func(ctx context.Context, name string, th sdk.TransportHost) (Transport, error)
 	// Refusals keeps a command from repeating a login that a jump host has refused.
 	Refusals CommandRefusals
+	// Prompts relays the questions of a proxy command.
+	Prompts ProxyPrompts
 	// Ask asks the person whether a host key is correct. It is nil in non-interactive runs.
 	Ask func(ctx context.Context, seen hostkey.SeenKey) (bool, error)
 	// JumpKey, if set, is called with the host key of every jump host. "by" says how the key was confirmed,
@@ -80,6 +82,7 @@ func (k *Connector) Connect(ctx context.Context, host string, flags sshconfig.Fl
 // ConnectChain is like Connect, but its destination is already resolved.
 func (k *Connector) ConnectChain(ctx context.Context, chain *sshconfig.Chain, c *Confirmation) (*Conn, error) {
 	route := &Route{Chain: chain, Pins: k.Pins, Launch: k.Transport, Refusals: k.Refusals, JumpKey: k.JumpKey, Notef: k.Notef, Output: k.Output}
+	route.Prompts = k.Prompts
 	places := PlacesOf(chain)
 	params := Params{Config: chain.Target, Pins: k.Pins, Notef: k.Notef, Chain: places[len(places)-1].Chain,
 		Dial: func(ctx context.Context, _ *sshconfig.Config) (net.Conn, error) { return route.Dial(ctx) }}

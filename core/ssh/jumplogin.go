@@ -1,6 +1,7 @@
 package ssh
 
 import (
+	"context"
 	"crypto/sha256"
 	"encoding/hex"
 	"encoding/json"
@@ -62,16 +63,18 @@ const refusalTime = 3 * time.Minute
 type Refusals struct {
 	mu     sync.Mutex
 	recent map[refusalKey]refusal
+	turns  map[string]chan struct{} // by command; closed when the turn ends
 }
 
 type refusalKey struct{ command, account string }
 
 type refusal struct {
-	err fault.Error
-	at  time.Time
+	err   fault.Error
+	at    time.Time
+	lasts time.Duration
 }
 
-func (r refusal) expired() bool { return time.Since(r.at) > refusalTime }
+func (r refusal) expired() bool { return time.Since(r.at) > r.lasts }
 
 // CommandRefusals is one command's part of Refusals. The zero value remembers nothing.
 type CommandRefusals struct {
@@ -87,7 +90,9 @@ func (r *Refusals) Of(command string) CommandRefusals {
 	return CommandRefusals{r, command}
 }
 
-func (c CommandRefusals) add(one *hop, err error) {
+func (c CommandRefusals) add(one *hop, err error) { c.remember(one.account, err, refusalTime) }
+
+func (c CommandRefusals) remember(account string, err error, lasts time.Duration) {
 	r := c.all
 	if r == nil {
 		return
@@ -98,25 +103,65 @@ func (c CommandRefusals) add(one *hop, err error) {
 	if r.recent == nil {
 		r.recent = map[refusalKey]refusal{}
 	}
-	key := refusalKey{c.command, one.account}
+	key := refusalKey{c.command, account}
 	if _, known := r.recent[key]; !known {
-		r.recent[key] = refusal{*fault.Of(err), time.Now()}
+		r.recent[key] = refusal{*fault.Of(err), time.Now(), lasts}
 	}
 }
 
-// at returns the remembered error of a jump host, or nil.
-func (c CommandRefusals) at(one *hop) error {
+func (c CommandRefusals) find(account string) *fault.Error {
 	r := c.all
 	if r == nil {
 		return nil
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	last, known := r.recent[refusalKey{c.command, one.account}]
+	last, known := r.recent[refusalKey{c.command, account}]
 	if !known || last.expired() {
 		return nil
 	}
-	cause := strings.TrimPrefix(last.err.Msg, fmt.Sprintf("cannot log in to %s: ", one.conf))
+	return &last.err
+}
+
+// at returns the remembered error of a jump host, or nil.
+func (c CommandRefusals) at(one *hop) error {
+	last := c.find(one.account)
+	if last == nil {
+		return nil
+	}
+	cause := strings.TrimPrefix(last.Msg, fmt.Sprintf("cannot log in to %s: ", one.conf))
 	cause = strings.TrimPrefix(cause, one.String()+": ")
-	return fault.New(last.err.Exit, last.err.Code, "%s was not retried after this error: %s", one, cause).WithHint("%s", last.err.Hint)
+	return fault.New(last.Exit, last.Code, "%s was not retried after this error: %s", one, cause).WithHint("%s", last.Hint)
+}
+
+// takeTurn waits until no other login of the command has an answer that a server may still reject (see proxyLogin).
+func (c CommandRefusals) takeTurn(ctx context.Context) (end func(), err error) {
+	r := c.all
+	if r == nil {
+		return func() {}, nil
+	}
+
+	r.mu.Lock()
+	for r.turns[c.command] != nil {
+		other := r.turns[c.command]
+		r.mu.Unlock()
+		select {
+		case <-other:
+		case <-ctx.Done():
+			return nil, ctx.Err()
+		}
+		r.mu.Lock()
+	}
+	defer r.mu.Unlock()
+
+	if r.turns == nil {
+		r.turns = map[string]chan struct{}{}
+	}
+	r.turns[c.command] = make(chan struct{})
+	return func() {
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		close(r.turns[c.command])
+		delete(r.turns, c.command)
+	}, nil
 }

@@ -48,6 +48,8 @@ type Route struct {
 	JumpKey func(seen hostkey.SeenKey, by string, err error)
 	// Refusals keeps a command from repeating a login that a jump host has refused.
 	Refusals CommandRefusals
+	// Prompts relays the questions of a proxy command.
+	Prompts ProxyPrompts
 	// Launch returns a transport plugin by name, for one connection.
 	Launch func(ctx context.Context, name string, th sdk.TransportHost) (Transport, error)
 	// Notef receives verbose (-v) messages. Output receives the standard error of helper programs such as a
@@ -137,17 +139,24 @@ func (r *Route) Dial(ctx context.Context) (net.Conn, error) {
 		}
 		target.Jumps[i].Login = one.login
 	}
+	if err := h.proxy.check(h.proxy.bastion()); err != nil {
+		return nil, err
+	}
 	t, err := r.Launch(ctx, r.Chain.TransportName(), h)
 	if err != nil {
 		return nil, err
 	}
 	h.dir = t.Dir()
+	if err := h.proxy.listen(h.dir, &target); err != nil {
+		return nil, errors.Join(err, t.Close())
+	}
 	conn, detached, err := t.Dial(ctx, target)
 	h.close()
 	if err != nil {
 		err = h.explain(ctx, err)
 	}
 	if err != nil || detached {
+		err = h.proxy.end(err)
 		// A detached connection works without the plugin, so release the plugin now.
 		if closeErr := t.Close(); closeErr != nil {
 			r.Notef("cannot stop the transport plugin: %v", closeErr)
@@ -165,6 +174,14 @@ type pluginConn struct {
 	close     sync.Once
 	hungUp    chan struct{}
 	ended     atomic.Bool // a read or a write has failed
+}
+
+// proxyLoginOf returns the login of the proxy command under a stream, or nil.
+func proxyLoginOf(stream net.Conn) *proxyLogin {
+	if s, ok := stream.(*pluginConn); ok {
+		return s.host.proxy
+	}
+	return nil
 }
 
 // When a stream ends, fleet waits this long to learn why. lostTime applies to the proxyjump plugin, which
@@ -228,6 +245,7 @@ func (s *pluginConn) Close() error {
 	var err error
 	s.close.Do(func() {
 		close(s.hungUp)
+		s.host.proxy.stopListening() // dial ends the login, because only it knows the outcome
 		err = s.Conn.Close()
 		if closeErr := s.transport.Close(); closeErr != nil {
 			s.host.route.Notef("cannot stop the transport plugin: %v", closeErr)

@@ -22,6 +22,7 @@ import (
 // while dialing, and status reports afterwards.
 type transportHost struct {
 	route *Route
+	proxy *proxyLogin
 	dir   string // the directory for the ssh-agent sockets
 	hops  map[string]*hop
 	list  []*hop
@@ -72,7 +73,7 @@ func (h *hop) key() ssh.PublicKey {
 }
 
 func newTransportHost(r *Route) (*transportHost, error) {
-	h := &transportHost{route: r, hops: map[string]*hop{}, lost: make(chan struct{})}
+	h := &transportHost{route: r, proxy: &proxyLogin{route: r}, hops: map[string]*hop{}, lost: make(chan struct{})}
 	places := PlacesOf(r.Chain)
 	for i, c := range r.Chain.Jumps {
 		p, err := newPeer(c, places[i], r.Pins, false, r.Notef)
@@ -247,6 +248,7 @@ func (h *transportHost) AgentSocket(_ context.Context, id string) (string, error
 func (h *transportHost) Progress(_ context.Context, message string) { h.route.Notef("%s", message) }
 
 func (h *transportHost) Output(_ context.Context, data []byte) {
+	h.proxy.noteOutput(string(data))
 	if h.route.Output != nil {
 		h.mu.Lock()
 		defer h.mu.Unlock()

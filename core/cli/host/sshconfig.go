@@ -9,7 +9,6 @@ import (
 	"fleet.example/fleet/core/invocation/cmdflags"
 	"fleet.example/fleet/core/invocation/factory"
 	"fleet.example/fleet/core/ssh/sshconfig"
-	"fleet.example/fleet/core/workstation/localstate"
 )
 
 type sshConfigOptions struct {
@@ -46,7 +45,7 @@ func runSSHConfig(ctx context.Context, c *factory.Call, opts sshConfigOptions) e
 	if err != nil {
 		return err
 	}
-	conf, err := localstate.SSHResolver(c.Getenv).Inspect(ctx, h.Destination, h.Flags)
+	conf, err := c.Factory.SSHResolver().Inspect(ctx, h.Destination, h.Flags)
 	if err != nil {
 		return err
 	}

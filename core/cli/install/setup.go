@@ -60,6 +60,9 @@ you in, and creates your team.
 
 Machines store the plane's URL, so prefer a DNS name. Without a terminal, pass --url or --yes.
 
+Your SSH key becomes the team's only key. If your login tool replaces it with each certificate,
+choose a permanent one with --key.
+
 If setup is interrupted, run the same command again. You can still correct --url until you are
 logged in. fleet refuses a host that already has a plane, unless this workstation set it up.
 

@@ -211,6 +211,7 @@ type muxEnv struct {
 func (e *muxEnv) connectRoute(ctx context.Context, route *sshconfig.Chain, note func(string, ...any), output io.Writer) (*ssh.Conn, error) {
 	connector := e.Connector()
 	connector.Refusals = e.Refusals.Of(server.CommandOf(ctx))
+	connector.Prompts.Ask = server.AskOf(ctx)
 	connector.Notef, connector.Output = note, printable.Lines(output)
 	c, err := connector.ConnectChain(ctx, route, nil)
 	if err != nil {

@@ -19,6 +19,7 @@ import (
 	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/invocation/cmdflags"
 	"fleet.example/fleet/core/invocation/prompt"
+	"fleet.example/fleet/core/ssh/sshconfig"
 	"fleet.example/fleet/core/workstation/localstate"
 	"fleet.example/fleet/core/workstation/sudo"
 	"fleet.example/fleet/core/workstation/teamdir"
@@ -31,6 +32,11 @@ type Factory struct {
 	Dirs     localstate.Dirs
 	// Sudo has the user's sudo password, once a host has asked for it.
 	Sudo *sudo.Keeper
+	// Prompter asks the user for passwords and codes.
+	Prompter prompt.Prompter
+
+	matchTerminal  func() *sshconfig.Terminal
+	questionSocket func() (string, error)
 
 	call      *Call // prints the notes; unlike its copies, it is never silenced or bound to one machine
 	globals   cmdflags.Globals
@@ -64,7 +70,10 @@ func New(c *command.Call) *Factory {
 			f.globals.Plane = ""
 		}
 	}
-	f.Sudo = &sudo.Keeper{Person: prompt.Prompter{Call: c, Screen: &f.Screen}, Dirs: f.Dirs}
+	f.Prompter = prompt.Prompter{Call: c, Screen: &f.Screen}
+	f.matchTerminal = sync.OnceValue(f.Prompter.MatchTerminal)
+	f.questionSocket = sync.OnceValues(f.serveQuestions)
+	f.Sudo = &sudo.Keeper{Person: f.Prompter, Dirs: f.Dirs}
 	return f
 }
 

@@ -43,7 +43,7 @@ func FindHost(ctx context.Context, c *Call, word string, flags sshconfig.Flags) 
 	if !found && ambiguous == nil {
 		return typed, nil
 	}
-	if named, err := localstate.SSHResolver(c.Getenv).Names(ctx, word); named || err != nil {
+	if named, err := c.Factory.SSHResolver().Names(ctx, word); named || err != nil {
 		return typed, err
 	}
 	if ambiguous != nil {

@@ -1,5 +1,5 @@
-// Package prompt asks the user for a sudo password, at the terminal or through SSH_ASKPASS. It must not know which
-// hosts get the password.
+// Package prompt asks the user for a sudo password, at the terminal or through SSH_ASKPASS, and lets an SSH login ask
+// its questions at the terminal. It must not know which hosts get the answers.
 package prompt
 
 import (
@@ -18,6 +18,7 @@ import (
 	"golang.org/x/term"
 
 	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/ssh/askpass"
 	"fleet.example/fleet/core/system/promptlock"
 	"fleet.example/fleet/core/workstation/sudo"
 )
@@ -52,12 +53,12 @@ func (p Prompter) ask(ctx context.Context, prompt string, echo bool) ([]byte, er
 	require := c.Getenv("SSH_ASKPASS_REQUIRE")
 	prefersProgram := program != "" && (require == "prefer" || require == "force")
 	if !prefersProgram && !c.NoInput() {
-		if tty, isFile := c.Stdin.(*os.File); isFile && c.Interactive() {
-			return p.askTerminal(ctx, tty, c.Stderr.Raw(), prompt, echo)
+		answer, err := p.askUser(ctx, prompt, echo)
+		if err == io.EOF {
+			return nil, nil
 		}
-		if tty, err := os.OpenFile("/dev/tty", os.O_RDWR, 0); err == nil { // stdin is not the terminal, as when rsync runs fleet
-			defer tty.Close()
-			return p.askTerminal(ctx, tty, tty, prompt, echo)
+		if !errors.Is(err, askpass.ErrNobody) {
+			return answer, err
 		}
 	}
 	if program == "" || require == "never" {
@@ -66,14 +67,43 @@ func (p Prompter) ask(ctx context.Context, prompt string, echo bool) ([]byte, er
 	return askProgram(ctx, program, prompt)
 }
 
+// askUser prompts at the terminal. It returns io.EOF after Ctrl-D, and askpass.ErrNobody if there is no terminal.
+func (p Prompter) askUser(ctx context.Context, prompt string, echo bool) ([]byte, error) {
+	if tty, isFile := p.Call.Stdin.(*os.File); isFile && p.Call.Interactive() {
+		return p.askTerminal(ctx, tty, p.Call.Stderr.Raw(), prompt, echo)
+	}
+
+	tty, err := os.OpenFile("/dev/tty", os.O_RDWR, 0) // stdin is not the terminal, as when rsync runs fleet
+	if err != nil {
+		return nil, askpass.ErrNobody
+	}
+	defer tty.Close()
+	return p.askTerminal(ctx, tty, tty, prompt, echo)
+}
+
+// hold waits for other prompts, and keeps them and the command's output off the terminal until release is called.
+func (p Prompter) hold(ctx context.Context, tty *os.File) (release func(), err error) {
+	unlock, err := promptlock.Take(ctx, tty)
+	if err != nil {
+		return nil, err
+	}
+
+	p.Screen.Lock()
+	return func() {
+		p.Screen.Unlock()
+		unlock()
+	}, nil
+}
+
 func (p Prompter) askTerminal(ctx context.Context, tty *os.File, screen io.Writer, prompt string, echo bool) ([]byte, error) {
-	release, err := promptlock.Take(ctx, tty)
+	release, err := p.hold(ctx, tty)
 	if err != nil {
 		return nil, err
 	}
 	defer release()
-	p.Screen.Lock()
-	defer p.Screen.Unlock()
+	if err := ctx.Err(); err != nil { // the question was withdrawn while it waited
+		return nil, err
+	}
 	state, err := term.GetState(int(tty.Fd()))
 	if err != nil {
 		return nil, err
@@ -82,24 +112,20 @@ func (p Prompter) askTerminal(ctx context.Context, tty *os.File, screen io.Write
 	if err := setLineMode(int(tty.Fd()), echo); err != nil {
 		return nil, err
 	}
-	var answer []byte
-	done := make(chan error, 1)
-	go func() { // this goroutine ends when the user has typed a line, or when the program ends
-		var err error
-		answer, err = readLine(tty)
-		done <- err
-	}()
 	// End the prompt with a newline, because the progress counter of a command on many machines overwrites the last
 	// line.
 	fmt.Fprintf(screen, "\r\x1b[K%s\n", prompt)
-	select {
-	case err := <-done:
-		if err == io.EOF {
-			return nil, nil
-		}
-		return answer, err
-	case <-ctx.Done():
-		return nil, ctx.Err()
+	answer, err := readLine(ctx, tty)
+	if err != nil {
+		discardInput(int(tty.Fd())) // half a password must not reach the shell
+	}
+	return answer, err
+}
+
+// discardInput drops what the user has typed so far.
+func discardInput(fd int) {
+	if mode, err := unix.IoctlGetTermios(fd, getTermios); err == nil {
+		unix.IoctlSetTermios(fd, flushTermios, mode)
 	}
 }
 
@@ -118,11 +144,31 @@ func setLineMode(fd int, echo bool) error {
 	return unix.IoctlSetTermios(fd, setTermios, mode)
 }
 
-// readLine relies on a terminal returning one line for each read.
-func readLine(tty *os.File) ([]byte, error) {
+// readLine relies on a terminal returning one line for each read. It reads only when a line is ready, so that a
+// withdrawn question does not take the answer to the next one.
+func readLine(ctx context.Context, tty *os.File) ([]byte, error) {
+	for !hasInput(int(tty.Fd())) {
+		if err := ctx.Err(); err != nil {
+			return nil, err
+		}
+	}
+
 	line := make([]byte, maxAnswer)
 	n, err := tty.Read(line)
 	return bytes.TrimSuffix(line[:n], []byte{'\n'}), err
+}
+
+// hasInput waits briefly for a terminal to become readable. It also returns true after an error, which the read reports.
+func hasInput(fd int) bool {
+	const wait = 50 * time.Millisecond
+	polled := []unix.PollFd{{Fd: int32(fd), Events: unix.POLLIN}}
+	n, err := unix.Poll(polled, int(wait.Milliseconds()))
+	if polled[0].Revents&unix.POLLNVAL != 0 && fd < unix.FD_SETSIZE { // macOS cannot poll /dev/tty
+		var set unix.FdSet
+		set.Set(fd)
+		n, err = unix.Select(fd+1, &set, nil, nil, new(unix.NsecToTimeval(wait.Nanoseconds())))
+	}
+	return n != 0 && err != unix.EINTR
 }
 
 // askProgram returns the first line that an askpass program prints, or nothing if the user has cancelled.

@@ -3,3 +3,5 @@ package prompt
 import "golang.org/x/sys/unix"
 
 const getTermios, setTermios = unix.TCGETS, unix.TCSETS
+
+const flushTermios = unix.TCSETSF

@@ -2,6 +2,7 @@ package server
 
 import (
 	"context"
+	"crypto/rand"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -37,6 +38,7 @@ const (
 type Call struct {
 	*quick.Request
 	signals
+	id     string // see CommandOf
 	server *Server
 	conn   net.Conn
 	pipe   *os.File
@@ -79,7 +81,7 @@ func (s *Server) call(ctx context.Context, h mux.Hello, conn net.Conn) {
 	conn.SetReadDeadline(time.Time{})
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	c := &Call{Request: req, server: s, ctx: ctx, conn: conn, pipe: pipe, ready: make(chan struct{}), gone: make(chan struct{}),
+	c := &Call{Request: req, id: rand.Text(), server: s, ctx: ctx, conn: conn, pipe: pipe, ready: make(chan struct{}), gone: make(chan struct{}),
 		input: make(chan []byte, 1), frame: make([]byte, frameRoom, frameRoom+4096)}
 	end := context.AfterFunc(ctx, func() { pipe.Close() }) // unblocks a write if the client has stopped reading
 	defer end()

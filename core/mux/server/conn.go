@@ -15,6 +15,7 @@ import (
 	"fleet.example/fleet/core/mux"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/ssh"
+	"fleet.example/fleet/core/ssh/askpass"
 	"fleet.example/fleet/core/ssh/sshconfig"
 	"fleet.example/fleet/core/system/agentpath"
 )
@@ -208,17 +209,31 @@ func (s *Server) trusted(conn *ssh.Conn, route *sshconfig.Chain, seen string) (s
 	return s.Trusted(conn, route, seen)
 }
 
-type commandKey struct{}
+type requesterKey struct{}
 
-// CommandOf returns the mux.Hello.Command for which Config.Dial was called with ctx. It can be empty.
+// CommandOf identifies the command for which Config.Dial was called with ctx. The result can be empty.
 func CommandOf(ctx context.Context) string {
-	command, _ := ctx.Value(commandKey{}).(string)
-	return command
+	a, ok := ctx.Value(requesterKey{}).(*requester)
+	switch {
+	case !ok:
+		return ""
+	case a.call != nil:
+		return a.call.id
+	}
+	return a.hello.Command
+}
+
+// AskOf returns the way to ask the user for whom Config.Dial was called with ctx, or nil.
+func AskOf(ctx context.Context) askpass.Ask {
+	if a, ok := ctx.Value(requesterKey{}).(*requester); ok && a.hello.Questions != "" {
+		return a.ask
+	}
+	return nil
 }
 
 // dial starts connecting in the background. The caller holds w.mu.
 func (s *Server) dial(w *sharedConn, a *requester) *attempt {
-	ctx, cancel := context.WithTimeout(context.WithValue(context.Background(), commandKey{}, a.hello.Command), dialTimeout)
+	ctx, cancel := context.WithTimeout(context.WithValue(context.Background(), requesterKey{}, a), dialTimeout)
 	t := &attempt{done: make(chan struct{}), cancel: cancel, output: newDialOutput()}
 	if w.output != nil {
 		t.output.Write(w.output.afterDial()) // this output may explain why the last connection ended

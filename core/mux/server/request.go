@@ -16,6 +16,7 @@ import (
 	"fleet.example/fleet/core/mux/quick"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/ssh"
+	"fleet.example/fleet/core/ssh/askpass"
 	"fleet.example/fleet/core/ssh/sshconfig"
 	"fleet.example/fleet/core/system/agentpath"
 	"fleet.example/fleet/core/system/hostshell"
@@ -59,6 +60,18 @@ func (a *requester) note(format string, args ...any) {
 	if a.hello.Verbose && !a.done {
 		a.write(mux.Answer{Note: fmt.Sprintf(format, args...)})
 	}
+}
+
+// ask passes a proxy command's question to the client, but only while the client waits for its request. A later dial
+// happens in the background, when the terminal may belong to a session.
+func (a *requester) ask(ctx context.Context, q askpass.Question) (askpass.Answer, error) {
+	a.mu.Lock()
+	done := a.done
+	a.mu.Unlock()
+	if done {
+		return nil, askpass.ErrNobody
+	}
+	return askpass.AskAt(ctx, a.hello.Questions, q)
 }
 
 // await waits for a dial to finish. Meanwhile, it forwards the output from helpers such as a ProxyCommand.

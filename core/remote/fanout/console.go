@@ -24,6 +24,8 @@ type console struct {
 	onBroken func()
 	// screen, if set, is locked while a question waits for its answer.
 	screen sync.Locker
+	// mayShowPrompt, if set, reports whether another program may have printed a prompt on the cursor's line.
+	mayShowPrompt func() bool
 
 	mu         sync.Mutex
 	count      string // the latest count
@@ -142,7 +144,14 @@ func mayLeaveLine(output []byte) bool {
 
 // draw changes the count on the screen. The caller holds the mutex.
 func (c *console) draw(text string) {
-	if text != c.drawn {
+	switch {
+	case text == c.drawn:
+	case c.mayShowPrompt != nil && c.mayShowPrompt():
+		if c.drawn != "" {
+			c.call.Stderr.Printf("\n")
+		}
+		c.drawn = ""
+	default:
 		c.call.Stderr.Printf("\r\x1b[K%s", text)
 		c.drawn = text
 	}

@@ -107,7 +107,7 @@ const widest = 28
 func NewReport(c *factory.Call, machines []lookup.Machine, layout Layout) *Report {
 	live := layout.Live && command.IsTerminal(c.Stderr) && c.Getenv("TERM") != "dumb" && !c.WantsJSON()
 	r := &Report{
-		console:   &console{call: c.Call, live: live, screen: screenOf(c)},
+		console:   &console{call: c.Call, live: live, screen: screenOf(c), mayShowPrompt: c.Factory.MayShowPrompt},
 		layout:    layout,
 		namesakes: map[string]int{},
 		sum:       wire.Summary{Schema: wire.SchemaSummary},

@@ -33,7 +33,7 @@ func IfConnected(ctx context.Context, c *factory.Call, machine string, ask func(
 	}) {
 		return
 	}
-	s := &server{resolver: localstate.SSHResolver, host: host}
+	s := &server{resolver: unattended, host: host}
 	t, err := s.link(sudo.Quietly(ctx), c, lookup.Machine{ID: link.Machine, Name: link.Name, Link: &link})
 	if err != nil {
 		return

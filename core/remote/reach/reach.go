@@ -25,13 +25,13 @@ import (
 
 // OverLinks returns a Reach that connects to machines using the links stored on this computer.
 func OverLinks() Reach {
-	s := &server{resolver: localstate.SSHResolver}
+	s := &server{resolver: (*factory.Factory).SSHResolver}
 	return Reach{Find: fanout.Linked, Open: s.link, OpenRelay: s.meet}
 }
 
 // server is a reference-counted handle to the mux, shared by all of a command's targets.
 type server struct {
-	resolver  func(getenv func(string) string) sshconfig.Resolver
+	resolver  func(*factory.Factory) sshconfig.Resolver
 	resolving sync.Once
 	shared    sshconfig.Resolver // see server.resolverFor
 	behalf    Behalf             // set only when the mux itself runs the command for a client
@@ -41,10 +41,17 @@ type server struct {
 	users int
 }
 
+// unattended returns a resolver that never uses the terminal.
+func unattended(f *factory.Factory) sshconfig.Resolver {
+	r := f.SSHResolver()
+	r.Terminal = nil
+	return r
+}
+
 // resolverFor returns the same resolver for all machines of a command, so that it reads the configuration once.
-func (s *server) resolverFor(c *command.Call) sshconfig.Resolver {
+func (s *server) resolverFor(c *factory.Call) sshconfig.Resolver {
 	s.resolving.Do(func() {
-		s.shared = s.resolver(c.Getenv)
+		s.shared = s.resolver(c.Factory)
 		s.shared.TransportRules = sync.OnceValues(s.shared.TransportRules)
 	})
 	return s.shared
@@ -111,7 +118,7 @@ func (s *server) link(ctx context.Context, c *factory.Call, m lookup.Machine) (T
 			return nil, errors.New("there is no connection to " + l.Host)
 		}
 	}
-	route, err := l.Route(ctx, s.resolverFor(c.Call))
+	route, err := l.Route(ctx, s.resolverFor(c))
 	if err != nil {
 		return nil, err
 	}
@@ -119,6 +126,12 @@ func (s *server) link(ctx context.Context, c *factory.Call, m lookup.Machine) (T
 	key, err := mux.KeyOf(route)
 	if err != nil {
 		return nil, err
+	}
+	questions := ""
+	if route.First().ProxyCommand != "" && s.behalf == nil && !sudo.IsQuiet(ctx) {
+		if questions, err = c.Factory.QuestionSocket(); err != nil {
+			return nil, err
+		}
 	}
 	host, err := s.take(ctx, c)
 	if err != nil {
@@ -133,11 +146,12 @@ func (s *server) link(ctx context.Context, c *factory.Call, m lookup.Machine) (T
 		Runtime:   l.Runtime,
 		Person:    p.Login().Person(),
 		Sudo:      l.Sudo(),
+		Questions: questions,
 		Updates:   cmdflags.GlobalsOf(c.Call).Updates,
 		Artifacts: c.Getenv("FLEET_ARTIFACT_DIR"),
 	}
 	note := func(err error) { noteOutcome(c, p, *l, err) }
-	t := &linked{call: c, note: note, server: s, host: host, m: m, stderr: c.Stderr, route: route, resolver: s.resolverFor(c.Call), hello: hello}
+	t := &linked{call: c, note: note, server: s, host: host, m: m, stderr: c.Stderr, route: route, resolver: s.resolverFor(c), hello: hello}
 	if l.Sudo() && s.behalf == nil && !sudo.IsQuiet(ctx) {
 		t.passSudo(ctx)
 	}
@@ -208,6 +222,9 @@ func (t *linked) do(ctx context.Context, h mux.Hello) (net.Conn, *mux.Answer, er
 	t.mu.Unlock()
 	if failure != nil {
 		return nil, nil, failure
+	}
+	if t.reached.Load() { // the terminal may belong to a session by now
+		h.Questions = ""
 	}
 	conn, a, err := t.request(ctx, h)
 	if err == nil {
@@ -363,8 +380,8 @@ func (t *linked) Close() error {
 // ForClient returns the Reach for a command that the mux runs for a client process. It uses only the connections
 // that the mux has open. p is the client's SSH environment.
 func ForClient(b Behalf, p sshconfig.Person) Reach {
-	s := &server{behalf: b, resolver: func(getenv func(string) string) sshconfig.Resolver {
-		r := localstate.SSHResolver(getenv)
+	s := &server{behalf: b, resolver: func(f *factory.Factory) sshconfig.Resolver {
+		r := unattended(f)
 		r.Person = &p
 		return r
 	}}

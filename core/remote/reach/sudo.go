@@ -14,7 +14,6 @@ import (
 	"fleet.example/fleet/core/ssh"
 	"fleet.example/fleet/core/ssh/hostkey"
 	"fleet.example/fleet/core/ssh/sshconfig"
-	"fleet.example/fleet/core/workstation/localstate"
 	"fleet.example/fleet/core/workstation/sudo"
 )
 
@@ -35,7 +34,7 @@ func SudoHost(c *factory.Call, route *sshconfig.Chain) (sudo.Host, error) {
 
 // SelectedSudoHosts returns the pinned hosts that the command reaches through sudo. Each machine reports its own errors later.
 func SelectedSudoHosts(ctx context.Context, c *factory.Call) (hosts []sudo.Host) {
-	resolver := localstate.SSHResolver(c.Getenv)
+	resolver := c.Factory.SSHResolver()
 	for _, m := range fanout.Selected(ctx) {
 		if m.Link == nil || !m.Link.Sudo() {
 			continue

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"os/exec"
 	"strings"
+	"sync"
 	"syscall"
 	"time"
 
@@ -14,7 +15,7 @@ import (
 )
 
 const (
-	// askTimeout is the time limit for `ssh -G`. It allows for a slow Match exec.
+	// askTimeout is the time limit for `ssh -G` without a Terminal. It allows for a slow Match exec.
 	askTimeout = 20 * time.Second
 	// maxAnswer is how many bytes are read from each output stream of ssh -G.
 	maxAnswer = 1 << 20
@@ -65,7 +66,11 @@ func (r Resolver) ask(ctx context.Context, host string, f Flags, show bool) (*an
 		args = append(args, "-v") // to learn the version of ssh, which askDefaults needs
 	}
 	args = append(append(append(args, f.Args()...), "--"), host)
-	text, words, err := r.run(ctx, program, args, host)
+	run := r.run
+	if r.Terminal != nil && seen.mayRunPrograms() {
+		run = r.runAttended
+	}
+	text, words, err := run(ctx, program, args, host)
 	if err != nil {
 		return nil, err
 	}
@@ -174,38 +179,86 @@ func parseDefaults(text string) *defaults {
 		jumpToken: d.one("controlpath") == p.hash(true)}
 }
 
-// run runs ssh and returns its standard output and standard error.
+// run runs ssh without a terminal, and returns its standard output and standard error.
 func (r Resolver) run(ctx context.Context, program string, args []string, host string) (out, words string, err error) {
-	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+	return query{r.Person, program, args, host}.run(ctx, askTimeout, runUnattended)
+}
+
+// runAttended is like run, but uses the terminal if there is one.
+func (r Resolver) runAttended(ctx context.Context, program string, args []string, host string) (out, words string, err error) {
+	if terminal := r.Terminal(); terminal != nil {
+		return terminal.run(ctx, query{r.Person, program, args, host})
+	}
+	return r.run(ctx, program, args, host)
+}
+
+// runUnattended uses a separate process group, so that fleet can kill ssh together with any Match exec programs.
+func runUnattended(cmd *exec.Cmd, _ *limited) error {
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
+	cmd.Cancel = func() error { return killGroup(cmd) }
+	return cmd.Run()
+}
+
+func killGroup(cmd *exec.Cmd) error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }
+
+// query is one call of ssh -G.
+type query struct {
+	person  *Person
+	program string
+	args    []string
+	host    string
+}
+
+// runner starts ssh and waits for it.
+type runner func(cmd *exec.Cmd, stderr *limited) error
+
+func (q query) run(ctx context.Context, limit time.Duration, run runner) (out, words string, err error) {
+	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
-	cmd := exec.CommandContext(ctx, program, args...)
+
+	cmd := exec.CommandContext(ctx, q.program, q.args...)
 	cmd.Args[0] = "ssh"
-	if r.Person != nil {
-		cmd.Env, cmd.Dir = r.Person.Environ, r.Person.Dir
+	if q.person != nil {
+		cmd.Env, cmd.Dir = q.person.Environ, q.person.Dir
 	}
 	cmd.WaitDelay = time.Second
-	// Use a separate process group, so that fleet can kill ssh together with any `Match exec` commands.
-	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
-	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }
 	stdout, stderr := &limited{left: maxAnswer, full: cancel}, &limited{left: maxAnswer}
 	cmd.Stdout, cmd.Stderr = stdout, stderr
-	err = cmd.Run()
+
+	err = run(cmd, stderr)
+	if errors.Is(err, exec.ErrWaitDelay) { // ssh succeeded, but a browser or tunnel still holds its standard error
+		err = nil
+	}
+
 	switch {
 	case stdout.left == 0:
-		return "", "", fmt.Errorf("cannot resolve %s: ssh -G printed more than %d bytes", host, maxAnswer)
+		return "", "", fmt.Errorf("cannot resolve %s: ssh -G printed more than %d bytes", q.host, maxAnswer)
 	case errors.Is(ctx.Err(), context.DeadlineExceeded):
-		return "", "", fault.New(fault.Failure, "ssh_config", "cannot resolve %s: ssh -G did not finish within %s", host, askTimeout)
+		return "", "", timedOut(q.host, limit, stderr.String())
 	case ctx.Err() != nil:
 		return "", "", ctx.Err()
-	case err != nil && strings.HasPrefix(stderr.buf.String(), "No user exists for uid"):
+	case err != nil && strings.HasPrefix(stderr.String(), "No user exists for uid"):
 		return "", "", errNoAccount
 	case err != nil:
-		f := fault.New(fault.Failure, "ssh_config", "cannot resolve %s: %s", host, complaint(stderr.buf.String(), err.Error()))
+		f := fault.New(fault.Failure, "ssh_config", "cannot resolve %s: %s", q.host, complaint(stderr.String(), err.Error()))
 		f.Err = err
 		return "", "", f
 	}
-	return stdout.buf.String(), stderr.buf.String(), nil
+	return stdout.String(), stderr.String(), nil
 }
+
+// timedOut returns the error for an ssh that did not finish, with the output of its Match exec programs.
+func timedOut(host string, limit time.Duration, stderr string) error {
+	printed := ""
+	if text := strings.Join(said(stderr), "; "); text != "" {
+		printed = "; it printed: " + strings.ToValidUTF8(text[max(0, len(text)-maxQuoted):], "")
+	}
+	return fault.New(fault.Failure, "ssh_config", "cannot resolve %s: ssh -G did not finish within %s%s", host, limit, printed).
+		WithHint("if a Match exec program waits for you to log in, first run this command or ssh at a terminal")
+}
+
+// maxQuoted is how many bytes of a program's last output timedOut quotes.
+const maxQuoted = 2 << 10
 
 // complaint extracts the error message from ssh's standard error. ssh may print the message and its file
 // position on separate lines.
@@ -226,16 +279,25 @@ const maxComplaints = 4
 // limited is a writer that stores bytes up to a limit and drops the rest. On reaching the limit, it calls
 // full(), if set.
 type limited struct {
+	mu   sync.Mutex
 	buf  bytes.Buffer
 	left int
 	full func()
 }
 
 func (l *limited) Write(p []byte) (int, error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
 	n := min(len(p), l.left)
 	l.buf.Write(p[:n])
 	if l.left -= n; l.left == 0 && l.full != nil {
 		l.full()
 	}
 	return len(p), nil
+}
+
+func (l *limited) String() string {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.buf.String()
 }

@@ -20,6 +20,8 @@ type Chain struct {
 	// even if another process starts it. They are empty if there is no ProxyCommand.
 	Environ []string `json:",omitempty"`
 	Dir     string   `json:",omitempty"`
+	// AskpassNeedsDisplay is true for OpenSSH before 8.4, which runs an askpass program only if DISPLAY is set.
+	AskpassNeedsDisplay bool `json:",omitempty"`
 	// PKCS11Providers holds the PKCS11Provider of each alias that has one, for hints. It is not part of Config, because
 	// clients and muxes of all versions must compute the same digest of a Config.
 	PKCS11Providers map[string]string `json:",omitempty"`
@@ -84,6 +86,7 @@ func (r Resolver) Chain(ctx context.Context, dest string, f Flags) (*Chain, erro
 			c.PKCS11Providers[hop.Alias] = provider
 		}
 	}
+	c.AskpassNeedsDisplay = c.First().ProxyCommand != "" && !target.expands
 	switch {
 	case c.First().ProxyCommand == "":
 	case r.Person != nil:

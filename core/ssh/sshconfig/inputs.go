@@ -61,6 +61,16 @@ func newInputs(environ []string) *inputs {
 	return &inputs{sum: sha256.New(), environ: environ, files: map[fileID]*file{}, stamps: map[string]stamp{}}
 }
 
+// mayRunPrograms reports whether the configuration contains a Match exec, or is not fully known.
+func (v *inputs) mayRunPrograms() bool {
+	for _, f := range v.files {
+		if f.programs > 0 {
+			return true
+		}
+	}
+	return v.key == ""
+}
+
 // fileID is the device and the inode of a file.
 type fileID [2]uint64
 

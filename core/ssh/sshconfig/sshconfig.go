@@ -61,6 +61,8 @@ type Resolver struct {
 	// Person supplies the environment and working directory when resolving on behalf of another process. If it
 	// is nil, the Resolver uses those of the current process.
 	Person *Person
+	// Terminal is called before an ssh that may run Match exec programs. It is nil, or returns nil, if no user is watching.
+	Terminal func() *Terminal
 	// TransportRules returns the rules that choose a transport for a Chain. The first match wins. It can be nil.
 	TransportRules func() ([]TransportRule, error)
 }

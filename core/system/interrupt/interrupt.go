@@ -65,6 +65,9 @@ func StopScript(sig os.Signal) {
 // HasTerminal reports whether this process has a controlling terminal.
 func HasTerminal() bool { return foreground() != -1 }
 
+// InForeground reports whether this process can read its controlling terminal.
+func InForeground() bool { return foreground() == syscall.Getpgrp() }
+
 // foreground returns the foreground process group of the controlling terminal, or -1.
 func foreground() int {
 	fd, err := syscall.Open("/dev/tty", syscall.O_RDONLY|syscall.O_NONBLOCK|syscall.O_CLOEXEC, 0)

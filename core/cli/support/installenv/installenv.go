@@ -39,6 +39,7 @@ type Env struct {
 	Call      *factory.Call
 	Dirs      localstate.Dirs
 	stateDir  string
+	program   string // the path of fleet-host
 	Catalog   *plugin.Catalog
 	plugins   *plugin.Pool // the running transports and service managers
 	Refusals  ssh.Refusals
@@ -67,7 +68,7 @@ func With(b Build, run func(context.Context, *Env, *factory.Call) error) func(co
 
 // New returns the Env of a command. The caller must close it.
 func New(b Build, c *factory.Call) (*Env, error) {
-	e := &Env{build: b, Call: c, Dirs: c.Factory.Dirs, Resolver: localstate.SSHResolver(c.Getenv)}
+	e := &Env{build: b, Call: c, Dirs: c.Factory.Dirs, Resolver: c.Factory.SSHResolver()}
 	var err error
 	if e.stateDir, err = e.Dirs.State(); err != nil {
 		return nil, err
@@ -81,6 +82,7 @@ func New(b Build, c *factory.Call) (*Env, error) {
 	if err != nil {
 		return nil, fmt.Errorf("cannot find the fleet executable: %w", err)
 	}
+	e.program = self
 	log := hclog.NewNullLogger()
 	if cmdflags.GlobalsOf(c.Call).Verbose {
 		log = hclog.New(&hclog.LoggerOptions{Name: "plugin", Output: c.Stderr.Lines(), Level: hclog.Info, DisableTime: true})
@@ -156,7 +158,15 @@ const ownCommand = "own"
 // new host keys, the caller sets Connector.Ask.
 func (e *Env) Connector() ssh.Connector {
 	return ssh.Connector{Resolver: e.Resolver, Pins: e.Pins, Transport: e.transport, Refusals: e.Refusals.Of(ownCommand),
-		Output: e.Call.Stderr.Lines(), Notef: e.Notef}
+		Output: e.Call.Stderr.Lines(), Notef: e.Notef, Prompts: e.proxyPrompts()}
+}
+
+func (e *Env) proxyPrompts() ssh.ProxyPrompts {
+	prompts := ssh.ProxyPrompts{Program: e.program}
+	if user := e.Call.Factory.Prompter; user.CanAskLogin() {
+		prompts.Ask = user.AskLogin
+	}
+	return prompts
 }
 
 // Installer returns the environment for an install. For commands that change nothing, p and client

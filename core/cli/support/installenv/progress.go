@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/sha256"
 	"encoding/hex"
+	"io"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -16,7 +17,9 @@ import (
 	"fleet.example/fleet/core/invocation/cmdflags"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/ssh"
+	"fleet.example/fleet/core/ssh/askpass"
 	"fleet.example/fleet/core/ssh/hostkey"
+	"fleet.example/fleet/core/ssh/sshconfig"
 	"fleet.example/fleet/core/text/printable"
 )
 
@@ -165,5 +168,36 @@ func ShowProgress(c *command.Call, installer *install.Env) *progress {
 		p.Done()
 		return withPassword(ctx, conn)
 	}
+	p.yieldToLogin(&installer.Connector)
 	return p
+}
+
+// yieldToLogin erases the spinner before a login talks to the user, because it would overwrite the last line.
+func (p *progress) yieldToLogin(connector *ssh.Connector) {
+	if connector.Output != nil {
+		connector.Output = erasingWriter{p, connector.Output}
+	}
+	if ask := connector.Prompts.Ask; ask != nil {
+		connector.Prompts.Ask = func(ctx context.Context, q askpass.Question) (askpass.Answer, error) {
+			p.Done()
+			return ask(ctx, q)
+		}
+	}
+	if terminal := connector.Resolver.Terminal; terminal != nil {
+		connector.Resolver.Terminal = func() *sshconfig.Terminal {
+			p.Done()
+			return terminal()
+		}
+	}
+}
+
+// erasingWriter erases the progress line before each write.
+type erasingWriter struct {
+	progress *progress
+	w        io.Writer
+}
+
+func (e erasingWriter) Write(b []byte) (int, error) {
+	e.progress.Done()
+	return e.w.Write(b)
 }

@@ -1,0 +1,41 @@
+package prompt
+
+import (
+	"context"
+	"os"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/ssh/askpass"
+	"fleet.example/fleet/core/ssh/sshconfig"
+	"fleet.example/fleet/core/system/interrupt"
+	"fleet.example/fleet/core/text/printable"
+)
+
+// CanAskLogin reports whether a user is at the terminal. A background job would be stopped if it read from there.
+func (p Prompter) CanAskLogin() bool {
+	if !p.Call.HasTerminal() {
+		return p.Call.Interactive()
+	}
+	return !p.Call.NoInput() && interrupt.InForeground()
+}
+
+// AskLogin is an askpass.Ask. It uses only the terminal, because the program in SSH_ASKPASS may print the sudo password.
+func (p Prompter) AskLogin(ctx context.Context, q askpass.Question) (askpass.Answer, error) {
+	if !p.CanAskLogin() {
+		return nil, askpass.ErrNobody
+	}
+	return p.askUser(ctx, "proxy command: "+printable.Text(q.Prompt), q.IsAboutHostKey())
+}
+
+// MatchTerminal returns the terminal for Match exec programs, or nil if no user watches the command.
+func (p Prompter) MatchTerminal() *sshconfig.Terminal {
+	if !command.IsTerminal(p.Call.Stderr) || !p.CanAskLogin() {
+		return nil
+	}
+
+	screen := p.Call.Stderr.Raw()
+	return sshconfig.NewTerminal(screen, func(ctx context.Context) (func(), error) {
+		tty, _ := screen.(*os.File)
+		return p.hold(ctx, tty)
+	})
+}

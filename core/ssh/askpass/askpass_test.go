@@ -1,0 +1,41 @@
+package askpass
+
+import (
+	"slices"
+	"strings"
+	"testing"
+)
+
+func TestUsersOwnDialogIsKept(t *testing.T) {
+	for _, tt := range []struct {
+		name, environ string
+		oldSSH        bool
+		want          string
+	}{
+		{"no dialog", "", false, "SSH_ASKPASS=/opt/./fleet-host"},
+		{"desktop", "DISPLAY=:0 SSH_ASKPASS=/bin/sh", false, "SSH_ASKPASS=/bin/sh"},
+		{"Wayland", "WAYLAND_DISPLAY=w SSH_ASKPASS=/bin/sh", false, "SSH_ASKPASS=/bin/sh"},
+		{"forced", "SSH_ASKPASS_REQUIRE=force SSH_ASKPASS=/bin/sh", false, "SSH_ASKPASS=/bin/sh"},
+		{"dialog is not installed", "DISPLAY=:0 SSH_ASKPASS=/no/dialog", false, "SSH_ASKPASS=/opt/./fleet-host"},
+		{"program that only sudo uses", "SSH_ASKPASS=/bin/sh", false, "SSH_ASKPASS=/opt/./fleet-host"},
+		{"never", "DISPLAY=:0 SSH_ASKPASS_REQUIRE=never SSH_ASKPASS=/bin/sh", false, "SSH_ASKPASS_REQUIRE=force"},
+		{"old ssh", "", true, "DISPLAY=none"},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			got := Environ(strings.Fields(tt.environ), "/opt/fleet-host", "/run/q", tt.oldSSH)
+			if !slices.Contains(got, tt.want) {
+				t.Errorf("got %q, want %s", got, tt.want)
+			}
+		})
+	}
+}
+
+func FuzzReadQuestion(f *testing.F) {
+	f.Add(`{"prompt":"(dana@bastion) Code: ","asker":7}`)
+	f.Add(`{"prompt":"` + strings.Repeat("x", maxPrompt+1) + `"}`)
+	f.Fuzz(func(t *testing.T, message string) {
+		if q, _ := readQuestion(strings.NewReader(message)); len(q.Prompt) > maxPrompt {
+			t.Errorf("got a prompt of %d bytes, want at most %d", len(q.Prompt), maxPrompt)
+		}
+	})
+}

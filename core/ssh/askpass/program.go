@@ -1,0 +1,137 @@
+package askpass
+
+import (
+	"context"
+	"io"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"syscall"
+
+	"golang.org/x/term"
+)
+
+// socketVariable tells the askpass program where to send its question.
+const socketVariable = "SSH_ASKPASS_FLEET_SOCKET"
+
+// marker precedes the file name in SSH_ASKPASS. ssh passes no arguments but the prompt, and a proxy command may run fleet
+// itself, so only the spelling of the program's path tells the two uses apart. Unlike a link, it cannot be deleted
+// while an ssh still needs it.
+const marker = "/./"
+
+// desktopDialogs lists where the builds of ssh look for a dialog if SSH_ASKPASS is not set.
+var desktopDialogs = []string{
+	"/usr/bin/ssh-askpass", "/usr/libexec/openssh/ssh-askpass", "/usr/lib/ssh/ssh-askpass", "/usr/libexec/ssh/ssh-askpass",
+	"/usr/libexec/ssh-askpass", "/usr/lib64/misc/ssh-askpass", "/usr/X11R6/bin/ssh-askpass",
+}
+
+// Environ returns a proxy command's environment, in which ssh sends its questions through program, which calls Main,
+// to the socket. The user's own askpass program or desktop dialog takes precedence. Set needsDisplay for an ssh that
+// does not know SSH_ASKPASS_REQUIRE.
+func Environ(environ []string, program, socket string, needsDisplay bool) []string {
+	env := map[string]string{}
+	for _, entry := range environ {
+		name, value, _ := strings.Cut(entry, "=")
+		env[name] = value
+	}
+	set := func(name, value string) {
+		environ = slices.DeleteFunc(slices.Clone(environ), func(e string) bool { return strings.HasPrefix(e, name+"=") })
+		environ = append(environ, name+"="+value)
+	}
+
+	if !hasOwnDialog(env) {
+		set("SSH_ASKPASS", filepath.Dir(program)+marker+filepath.Base(program))
+		set("SSH_ASKPASS_REQUIRE", "force")
+		set(socketVariable, socket)
+	} else if env["SSH_ASKPASS_REQUIRE"] != "force" {
+		needsDisplay = true // only a recent ssh takes WAYLAND_DISPLAY for a desktop
+	}
+	if needsDisplay && env["DISPLAY"] == "" {
+		set("DISPLAY", "none")
+	}
+	return environ
+}
+
+// hasOwnDialog reports whether ssh has a way to ask without a terminal.
+func hasOwnDialog(env map[string]string) bool {
+	require := strings.ToLower(env["SSH_ASKPASS_REQUIRE"])
+	hasDesktop := env["DISPLAY"] != "" || env["WAYLAND_DISPLAY"] != ""
+	if require == "never" || (require != "force" && !hasDesktop) {
+		return false
+	}
+
+	programs := desktopDialogs
+	if own := env["SSH_ASKPASS"]; own != "" {
+		if !filepath.IsAbs(own) { // ssh finds it with the user's PATH and directory
+			return true
+		}
+		programs = []string{own}
+	}
+	return slices.ContainsFunc(programs, func(path string) bool {
+		_, err := exec.LookPath(path)
+		return err == nil
+	})
+}
+
+// IsCall reports whether this process was started as the askpass program of Environ.
+func IsCall(args []string) bool {
+	return len(args) > 0 && strings.Contains(args[0], marker) &&
+		args[0] == os.Getenv("SSH_ASKPASS") && os.Getenv(socketVariable) != ""
+}
+
+// Main is the askpass program. It returns the exit code.
+func Main(args []string) int {
+	switch os.Getenv("SSH_ASKPASS_PROMPT") {
+	case "none": // a notice, such as "touch your key"
+		return 0
+	case "confirm": // ssh never asks for these permissions at a terminal either
+		return 1
+	}
+
+	q := Question{Prompt: strings.Join(args[1:], " "), Asker: os.Getppid()}
+	answer, err := answerOf(q)
+	if err == nil && answer.writeLine(os.Stdout) == nil {
+		return 0
+	}
+
+	if q.IsFromServer() {
+		killAsker(q.Asker)
+	}
+	return 1
+}
+
+func answerOf(q Question) (Answer, error) {
+	tty, err := os.OpenFile("/dev/tty", os.O_RDWR, 0)
+	if err != nil {
+		return AskAt(context.Background(), os.Getenv(socketVariable), q)
+	}
+	defer tty.Close()
+
+	// fleet gives a proxy command no terminal, so this one belongs to a wrapper such as sshpass, which awaits the prompt.
+	state, err := term.MakeRaw(int(tty.Fd())) // before the prompt, so that a quick answer is not echoed
+	if err != nil {
+		return nil, err
+	}
+	defer term.Restore(int(tty.Fd()), state)
+
+	io.WriteString(tty, q.Prompt)
+	defer io.WriteString(tty, "\r\n")
+	var answer Answer
+	for key := make([]byte, 1); len(answer) < maxMessage; answer = append(answer, key[0]) {
+		if _, err := tty.Read(key); err != nil || key[0] == '\r' || key[0] == '\n' {
+			return answer, err
+		}
+	}
+	return nil, io.ErrShortBuffer
+}
+
+// killAsker kills the parent process. If ssh has exited, the parent is a service manager instead, which is in
+// another process group.
+func killAsker(pid int) {
+	group, err := syscall.Getpgid(pid)
+	if err == nil && pid > 1 && pid == os.Getppid() && group == syscall.Getpgrp() {
+		syscall.Kill(pid, syscall.SIGKILL)
+	}
+}

@@ -1,0 +1,78 @@
+package ssh
+
+import (
+	"context"
+	"io"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"fleet.example/fleet/core/ssh/askpass"
+	"fleet.example/fleet/core/ssh/sshconfig"
+)
+
+func TestProxyCommandsOfOneBastion(t *testing.T) {
+	for _, tt := range []struct {
+		name, a, b string
+		want       bool
+	}{
+		{"-W", "ssh -W a:22 gate", "ssh -W b:22 gate", true},
+		{"joined flags", "/usr/bin/ssh gate -qW[a]:22", "/usr/bin/ssh gate -qW[b]:22", true},
+		{"nc", "ssh gate nc a 22", "ssh gate nc b 22", true},
+		{"two bastions", "ssh -W a:22 gate-a", "ssh -W b:22 gate-b", false},
+		{"script", "pick-gate a", "pick-gate b", false},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			if got := bastionOf(tt.a) == bastionOf(tt.b); got != tt.want {
+				t.Errorf("same bastion: got %v, want %v", got, tt.want)
+			}
+		})
+	}
+}
+
+func TestSecondProxyLoginWaitsForOutcomeOfFirst(t *testing.T) { // R32
+	code := askpass.Question{Prompt: "(dana@gate) Code: "}
+	for _, tt := range []struct {
+		name     string
+		repeats  bool
+		output   string
+		dialErr  error
+		wantAsks int
+	}{
+		{"accepted", false, "", nil, 2},
+		{"target is down", false, "channel 0: open failed", io.EOF, 2},
+		{"asked again", true, "", io.EOF, 1},
+		{"denied", false, "dana@gate: Permission denied (password).", io.EOF, 1},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				asks := 0
+				route := &Route{Refusals: new(Refusals).Of("command"), Chain: &sshconfig.Chain{Target: &sshconfig.Config{ProxyCommand: "ssh gate"}}}
+				route.Prompts.Ask = func(context.Context, askpass.Question) (askpass.Answer, error) {
+					asks++
+					return nil, nil
+				}
+
+				first, second := &proxyLogin{route: route}, &proxyLogin{route: route}
+				first.answer(t.Context(), code)
+				go second.answer(t.Context(), code)
+				time.Sleep(2 * dialTimeout)
+				if second.timeLeft(dialTimeout) != dialTimeout {
+					t.Error("the time limit runs while the question waits")
+				}
+
+				if tt.repeats {
+					first.answer(t.Context(), code)
+				}
+				first.noteOutput(tt.output)
+				first.end(tt.dialErr)
+				synctest.Wait()
+
+				avoided := second.check(second.bastion()) != nil
+				if asks != tt.wantAsks || avoided != (tt.wantAsks == 1) {
+					t.Errorf("got %d questions and avoided = %v, want %d questions", asks, avoided, tt.wantAsks)
+				}
+			})
+		})
+	}
+}

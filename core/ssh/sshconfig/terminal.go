@@ -1,0 +1,217 @@
+package sshconfig
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os/exec"
+	"regexp"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"syscall"
+	"time"
+
+	"github.com/creack/pty"
+
+	"fleet.example/fleet/core/text/printable"
+)
+
+const (
+	// attendedTimeout replaces askTimeout at a terminal, where the user can press Ctrl-C.
+	attendedTimeout = 15 * time.Minute
+	// headStart is how long other hosts wait to see whether the command's first ssh asks something.
+	headStart = 300 * time.Millisecond
+	// stallTime is how long a program must run before its output matters. A quick test such as `nc -z` stays silent.
+	stallTime = time.Second
+	// lookEvery is how often fleet examines the output of a running ssh.
+	lookEvery = 50 * time.Millisecond
+)
+
+// Terminal lets the Match exec programs of one command talk to the user. It is safe for concurrent use.
+//
+// One ssh at a time runs at the user's terminal. Nothing tells in advance whether a program will ask, so the others run
+// meanwhile, each at a hidden terminal. One that asks there is killed, and runs again when its turn comes. By then the
+// first login has usually made the question unnecessary.
+type Terminal struct {
+	output io.Writer
+	hold   func(context.Context) (release func(), err error)
+
+	turn      chan struct{} // full while an ssh has the terminal
+	begun     atomic.Bool
+	slow      atomic.Bool   // see MayShowPrompt
+	others    chan struct{} // closed when the first ssh has ended, or has used its head start without asking
+	letOthers func()
+}
+
+// NewTerminal returns the Terminal of a command that runs in the foreground. hold keeps the command's other prompts
+// and output off the screen.
+func NewTerminal(output io.Writer, hold func(context.Context) (release func(), err error)) *Terminal {
+	t := &Terminal{output: output, hold: hold, turn: make(chan struct{}, 1), others: make(chan struct{})}
+	t.letOthers = sync.OnceFunc(func() { close(t.others) })
+	return t
+}
+
+// MayShowPrompt reports whether a program may be waiting at a prompt, so that the terminal's last line must not be
+// erased. fleet cannot see what a program writes to /dev/tty. t can be nil.
+func (t *Terminal) MayShowPrompt() bool { return t != nil && t.slow.Load() }
+
+// errAsks means that ssh was killed at a hidden terminal, because a program waited for the user.
+var errAsks = errors.New("a Match exec program needs the terminal")
+
+// run is Resolver.run for an ssh that may start programs.
+func (t *Terminal) run(ctx context.Context, q query) (out, words string, err error) {
+	if t.begun.CompareAndSwap(false, true) {
+		defer t.letOthers()
+	} else {
+		select {
+		case <-t.others:
+		case <-ctx.Done():
+			return "", "", ctx.Err()
+		}
+	}
+
+	willAsk := false
+	select {
+	case t.turn <- struct{}{}:
+	default:
+		out, words, err = q.run(ctx, attendedTimeout, runHidden)
+		if !errors.Is(err, errAsks) {
+			return out, words, err
+		}
+
+		willAsk = true
+		select {
+		case t.turn <- struct{}{}:
+		case <-ctx.Done():
+			return "", "", ctx.Err()
+		}
+	}
+	defer func() { <-t.turn }()
+
+	return q.run(ctx, attendedTimeout, func(cmd *exec.Cmd, stderr *limited) error {
+		return t.runVisible(ctx, cmd, stderr, q.host, willAsk)
+	})
+}
+
+// runVisible runs ssh in fleet's process group, which can read the terminal and receives Ctrl-C.
+func (t *Terminal) runVisible(ctx context.Context, cmd *exec.Cmd, stderr *limited, host string, willAsk bool) error {
+	release := func() {}
+	defer func() { release() }()
+	hold := sync.OnceFunc(func() {
+		if held, err := t.hold(ctx); err == nil { // otherwise the command is ending
+			release = held
+		}
+	})
+	if willAsk {
+		hold()
+	}
+
+	shown := 0
+	show := func() {
+		if text := programOutput(stderr.String()); len(text) > shown {
+			io.WriteString(t.output, text[shown:])
+			shown = len(text)
+		}
+	}
+	explainWait := sync.OnceFunc(func() {
+		fmt.Fprintf(t.output, "fleet: still waiting for ssh -G %s, which runs your Match exec programs\n", printable.Line(host))
+	})
+
+	defer t.slow.Store(false)
+	err := watch(cmd, func(running time.Duration) {
+		t.slow.Store(running >= headStart)
+		asks := looksLikeQuestion(programOutput(stderr.String()))
+		if !asks && running >= headStart {
+			t.letOthers()
+		}
+		if asks && running >= headStart {
+			hold()
+			show()
+		}
+		if running >= stallTime {
+			show()
+		}
+		if running >= askTimeout && shown == 0 {
+			explainWait()
+		}
+	})
+	if shown > 0 {
+		show()
+	}
+	return err
+}
+
+// runHidden runs ssh at a terminal that nobody sees, and kills it if a program waits for the user.
+func runHidden(cmd *exec.Cmd, stderr *limited) error {
+	master, tty, err := pty.Open()
+	if err != nil {
+		return errAsks // wait for the real terminal
+	}
+	defer master.Close()
+	defer tty.Close()
+
+	// The terminal hangs up when ssh exits, which must not end a tunnel that a program left in the background.
+	cmd.Args = append([]string{"sh", "-c", `trap "" HUP; exec "$@" </dev/null`, "sh", cmd.Path}, cmd.Args[1:]...)
+	cmd.Path = "/bin/sh"
+	cmd.Stdin = tty
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true, Setctty: true}
+	cmd.Cancel = func() error { return killGroup(cmd) }
+
+	var usedTerminal atomic.Bool
+	go func() { // this goroutine ends when the terminal is closed
+		n, _ := master.Read(make([]byte, 1))
+		usedTerminal.Store(n > 0)
+		io.Copy(io.Discard, master)
+	}()
+
+	killed := false
+	err = watch(cmd, func(running time.Duration) {
+		text := programOutput(stderr.String())
+		asks := usedTerminal.Load() || looksLikeQuestion(text) || (text != "" && running >= askTimeout)
+		if asks && running >= stallTime {
+			killed = true
+			killGroup(cmd)
+		}
+	})
+	if killed {
+		return errAsks
+	}
+	return err
+}
+
+// watch runs cmd, and calls look regularly until it ends.
+func watch(cmd *exec.Cmd, look func(running time.Duration)) error {
+	if err := cmd.Start(); err != nil {
+		return err
+	}
+	start := time.Now()
+	ended := make(chan error, 1)
+	go func() { ended <- cmd.Wait() }()
+
+	tick := time.NewTicker(lookEvery)
+	defer tick.Stop()
+	for {
+		select {
+		case err := <-ended:
+			return err
+		case <-tick.C:
+			look(time.Since(start))
+		}
+	}
+}
+
+// routineOutput matches ssh's own log. A line of it can follow a program's prompt directly.
+var routineOutput = sync.OnceValue(func() *regexp.Regexp {
+	return regexp.MustCompile(`(?m)(debug[123]: |^OpenSSH_|Pseudo-terminal will not be allocated).*\n?`)
+})
+
+// programOutput returns what Match exec programs wrote to ssh's standard error, along with ssh's warnings.
+func programOutput(stderr string) string { return routineOutput().ReplaceAllString(stderr, "") }
+
+// looksLikeQuestion reports whether a program's output contains a URL, or ends with a prompt.
+func looksLikeQuestion(text string) bool {
+	text = strings.TrimRight(text, " ")
+	return strings.Contains(text, "://") || strings.TrimRight(text, ":?>]") != text
+}
