@@ -225,7 +225,7 @@ func isMissing(err error) bool {
 func (c *Client) Attach(ctx context.Context, id string, from int64, a Attachment) (*frame.ExitStatus, int64, error) {
 	f := newFollower(a, from)
 	f.joins = true
-	s, err := c.Open(withFirstFrames(withSpare(ctx), f.attach()), id)
+	s, err := c.openWith(withSpare(ctx), id, f.attach())
 	if err != nil {
 		return nil, from, err
 	}

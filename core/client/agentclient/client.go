@@ -119,7 +119,7 @@ func (e *Error) asFault() error {
 // token (401), request gets a new one and tries again once. If the connection ends without a
 // response, for example because the agent restarts, request also tries again once, but only if
 // repeating the request is harmless.
-func (c *Client) request(ctx context.Context, method, path string, in any, upgrade string) (*http.Response, error) {
+func (c *Client) request(ctx context.Context, method, path string, in any, upgrade upgradeTo) (*http.Response, error) {
 	var body []byte
 	if in != nil {
 		var err error
@@ -214,8 +214,8 @@ func refusal(resp *http.Response) *Error {
 	return e
 }
 
-func (c *Client) send(ctx context.Context, method, path string, token secret.Text, body []byte, upgrade string, wait time.Duration) (*http.Response, error) {
-	if upgrade != "" || wait > callTimeout {
+func (c *Client) send(ctx context.Context, method, path string, token secret.Text, body []byte, upgrade upgradeTo, wait time.Duration) (*http.Response, error) {
+	if upgrade.protocol != "" || wait > callTimeout {
 		return c.ask(ctx, method, path, token, body, upgrade, wait)
 	}
 	req, err := http.NewRequestWithContext(ctx, method, "http://agent"+path, bytes.NewReader(body))
@@ -331,7 +331,7 @@ func (c *Client) call(ctx context.Context, method, path string, in, out any) err
 	// This limit covers two attempts and reading the body. Each attempt also has its own limit.
 	ctx, cancel := context.WithTimeout(ctx, 3*patience(in))
 	defer cancel()
-	resp, err := c.request(ctx, method, path, in, "")
+	resp, err := c.request(ctx, method, path, in, upgradeTo{})
 	if err != nil {
 		return err
 	}
@@ -477,7 +477,11 @@ func (s *Stream) Close() error { return s.rw.Close() }
 
 // Open connects to a session's stream. The caller has to send frame.Attach first.
 func (c *Client) Open(ctx context.Context, id string) (*Stream, error) {
-	return c.stream(ctx, http.MethodGet, sessionPath(id)+"/stream", nil)
+	return c.openWith(ctx, id, nil)
+}
+
+func (c *Client) openWith(ctx context.Context, id string, firstFrames []byte) (*Stream, error) {
+	return c.stream(ctx, http.MethodGet, sessionPath(id)+"/stream", nil, firstFrames)
 }
 
 // Exec starts a session and connects to its stream in one round trip.
@@ -486,11 +490,11 @@ func (c *Client) Exec(ctx context.Context, req wire.SessionRequest) (*Stream, er
 	if req.ID == "" {
 		req.ID = wire.NewSessionID()
 	}
-	return c.stream(ctx, http.MethodPost, wire.PathSessions, req)
+	return c.stream(ctx, http.MethodPost, wire.PathSessions, req, nil)
 }
 
-func (c *Client) stream(ctx context.Context, method, path string, in any) (*Stream, error) {
-	resp, err := c.upgrade(ctx, method, path, in, wire.UpgradeSession)
+func (c *Client) stream(ctx context.Context, method, path string, in any, firstFrames []byte) (*Stream, error) {
+	resp, err := c.upgrade(ctx, method, path, in, upgradeTo{wire.UpgradeSession, firstFrames})
 	if err != nil {
 		return nil, err
 	}
@@ -510,8 +514,8 @@ func (c *Client) passWarning(resp *http.Response) {
 	}
 }
 
-func (c *Client) upgrade(ctx context.Context, method, path string, in any, protocol string) (*http.Response, error) {
-	resp, err := c.request(ctx, method, path, in, protocol)
+func (c *Client) upgrade(ctx context.Context, method, path string, in any, to upgradeTo) (*http.Response, error) {
+	resp, err := c.request(ctx, method, path, in, to)
 	if err == nil && resp.StatusCode != http.StatusSwitchingProtocols {
 		resp.Body.Close()
 		return nil, errors.New("the agent did not upgrade the connection")

@@ -48,7 +48,7 @@ const maxLine = 64 << 10
 // List calls each() for every entry of a directory, in the order in which the machine sends them. An
 // incomplete listing is an error.
 func (c *Client) List(ctx context.Context, p string, each func(wire.FileInfo) error) error {
-	resp, err := c.request(ctx, http.MethodGet, filePath(p, "list"), nil, "")
+	resp, err := c.request(ctx, http.MethodGet, filePath(p, "list"), nil, upgradeTo{})
 	if err != nil {
 		return err
 	}

@@ -16,7 +16,7 @@ import (
 
 // Logs writes the last n lines of the agent's log to w.
 func (c *Client) Logs(ctx context.Context, n int, w io.Writer) error {
-	resp, err := c.request(ctx, http.MethodGet, wire.PathLogs+"?n="+strconv.Itoa(n), nil, "")
+	resp, err := c.request(ctx, http.MethodGet, wire.PathLogs+"?n="+strconv.Itoa(n), nil, upgradeTo{})
 	if err != nil {
 		return err
 	}
@@ -49,7 +49,7 @@ func (c *Client) FollowLogs(ctx context.Context, n int, notice func(string), w i
 			q.Set("n", "0")
 			q.Set("after", string(seen.b))
 		}
-		resp, err := c.request(ctx, http.MethodGet, wire.PathLogs+"?"+q.Encode(), nil, "")
+		resp, err := c.request(ctx, http.MethodGet, wire.PathLogs+"?"+q.Encode(), nil, upgradeTo{})
 		if err != nil {
 			return false, refusedFinally(err)
 		}

@@ -104,7 +104,7 @@ func (l *Listener) Accept(ctx context.Context) (net.Conn, error) {
 
 // connect sends an HTTP Upgrade request, and returns the upgraded connection and the response header.
 func (c *Client) connect(ctx context.Context, path, protocol string) (net.Conn, http.Header, error) {
-	resp, err := c.upgrade(ctx, http.MethodGet, path, nil, protocol)
+	resp, err := c.upgrade(ctx, http.MethodGet, path, nil, upgradeTo{protocol: protocol})
 	if err != nil {
 		return nil, nil, err
 	}

@@ -33,7 +33,7 @@ var ErrNoForwarding = errors.New("the machine's agent is too old to forward an s
 // if the connection is lost.
 func (c *Client) LendSSHAgent(ctx context.Context, session, local string) (remote string, stop func(), err error) {
 	open := func(ctx context.Context) (*http.Response, error) {
-		return c.upgrade(ctx, http.MethodGet, sessionPath(session)+wire.PathSSHAgent, nil, wire.UpgradeSSHAgent)
+		return c.upgrade(ctx, http.MethodGet, sessionPath(session)+wire.PathSSHAgent, nil, upgradeTo{protocol: wire.UpgradeSSHAgent})
 	}
 	resp, err := open(ctx)
 	if isMissing(err) {

@@ -27,7 +27,7 @@ type TreeAnswer struct {
 // close the returned connection.
 func (c *Client) Tree(ctx context.Context, req wire.TreeRequest) (net.Conn, TreeAnswer, error) {
 	var a TreeAnswer
-	resp, err := c.upgrade(ctx, http.MethodPost, wire.PathTree, req, wire.UpgradeTree)
+	resp, err := c.upgrade(ctx, http.MethodPost, wire.PathTree, req, upgradeTo{protocol: wire.UpgradeTree})
 	if err != nil {
 		return nil, a, orTooOld(err, compat.UnknownTreeOp, "--in-place")
 	}

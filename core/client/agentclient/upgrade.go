@@ -19,20 +19,20 @@ import (
 // applies to the whole response.
 const maxHead = 128 << 10
 
-type firstFramesKey struct{}
-
-// withFirstFrames returns a context in which an upgrade sends the start of its stream right behind the request. That saves a
-// round trip. An agent that refuses the request never acts on those bytes, because they are not valid HTTP.
-func withFirstFrames(ctx context.Context, frames []byte) context.Context {
-	return context.WithValue(ctx, firstFramesKey{}, frames)
+// upgradeTo describes an HTTP Upgrade. The zero value asks for none.
+type upgradeTo struct {
+	protocol string
+	// firstFrames follow the request immediately, which saves a round trip. An agent that refuses the request never acts on
+	// them, because they are not valid HTTP.
+	firstFrames []byte
 }
 
 // ask sends a request on its own connection. It is for streams, and for requests whose response may be
-// slow. If protocol is not empty, the request is an HTTP Upgrade.
+// slow.
 //
 // If ctx ends before the response arrives, or if the response takes longer than "wait", ask closes the
 // connection, because SSH channels have no deadlines. After the response, ctx no longer matters.
-func (c *Client) ask(ctx context.Context, method, path string, token secret.Text, body []byte, protocol string, wait time.Duration) (_ *http.Response, err error) {
+func (c *Client) ask(ctx context.Context, method, path string, token secret.Text, body []byte, upgrade upgradeTo, wait time.Duration) (_ *http.Response, err error) {
 	nc, err := c.dialer.Dial(ctx)
 	if err != nil {
 		return nil, err
@@ -53,10 +53,9 @@ func (c *Client) ask(ctx context.Context, method, path string, token secret.Text
 	}
 	prepare := prepareFollowerOf(ctx, path)
 	head := fmt.Sprintf("%s %s HTTP/1.1\r\nHost: agent\r\nAuthorization: Bearer %s\r\n%sContent-Length: %d\r\n\r\n",
-		method, path, token.Reveal(), connection(protocol)+prepare.header(), len(body))
-	first, _ := ctx.Value(firstFramesKey{}).([]byte)
+		method, path, token.Reveal(), connection(upgrade.protocol)+prepare.header(), len(body))
 	asked := time.Now()
-	if _, err := nc.Write(slices.Concat([]byte(head), body, first)); err != nil {
+	if _, err := nc.Write(slices.Concat([]byte(head), body, upgrade.firstFrames)); err != nil {
 		return nil, err
 	}
 	limit := &io.LimitedReader{R: nc, N: maxHead}

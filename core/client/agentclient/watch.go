@@ -62,7 +62,7 @@ func (s *watcher) once(ctx context.Context) error {
 	if s.From != "" {
 		q.Set("from", s.From)
 	}
-	resp, err := s.client.request(ctx, http.MethodGet, wire.PathWatch+"?"+q.Encode(), nil, "")
+	resp, err := s.client.request(ctx, http.MethodGet, wire.PathWatch+"?"+q.Encode(), nil, upgradeTo{})
 	if err != nil {
 		return refusedFinally(err)
 	}
