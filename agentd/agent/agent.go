@@ -57,6 +57,7 @@ import (
 	"fleet.example/fleet/agentd/stopfile"
 	"fleet.example/fleet/agentd/token"
 	"fleet.example/fleet/agentd/workspace"
+	"fleet.example/fleet/core/client/proxy"
 	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/install/artifact"
 	"fleet.example/fleet/core/protocol/machinekey"
@@ -136,6 +137,7 @@ type Agent struct {
 	unwritable     atomic.Pointer[wire.Blocker] // set while the data directory is read-only or over quota
 	loopErr        atomic.Pointer[string]
 	proxy          atomic.Pointer[proxyState]
+	proxySource    *proxy.Source
 	signers        atomic.Pointer[signerReport] // never nil after setUp
 	readingSigners sync.Mutex                   // keeps an earlier report from replacing a later one
 	ordersErr      atomic.Pointer[string]       // why this machine cannot run orders; nil if it can
@@ -344,6 +346,7 @@ func (a *Agent) setUp(ctx context.Context) error {
 	a.recordUnattendedStart()
 	a.boots = countBoot(a.Dirs.Data, hostshutdown.BootID())
 	a.lookAtMount()
+	a.proxySource = newProxySource(a.Dirs.Data)
 	a.loadProxy()
 	a.store = credential.Open(credential.Dir(a.Dirs.Data))
 	a.readSigners() // for the first check; findings reports an error

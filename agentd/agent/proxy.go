@@ -13,20 +13,18 @@ type proxyState struct {
 	err error // why the stored setting cannot be read
 }
 
-// loadProxy reads the stored setting. If none is stored, it uses the service's environment variables.
-// If the file cannot be read, it keeps the current setting.
+// loadProxy reads the setting again.
 func (a *Agent) loadProxy() {
-	stored, err := proxy.Load(a.Dirs.Data)
-	next := &proxyState{proxy.FromEnv(os.Getenv), err}
-	if stored != nil {
-		next.Setting = *stored
-	} else if last := a.proxy.Load(); err != nil && last != nil {
-		next.Setting = last.Setting
-	}
+	setting, _, err := a.proxySource.Read()
 	if err != nil {
 		a.Log.Warn("the stored proxy setting is ignored", "error", err)
 	}
-	a.proxy.Store(next)
+	a.proxy.Store(&proxyState{setting, err})
+}
+
+// newProxySource is for processes that have the environment of the agent's service.
+func newProxySource(data string) *proxy.Source {
+	return &proxy.Source{Data: data, Service: proxy.FromEnv(os.Getenv)}
 }
 
 // usesProxy reports whether requests for the plane's URL go through a proxy.

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
-	"os"
 	"os/exec"
 	"path/filepath"
 	"strings"
@@ -15,7 +14,6 @@ import (
 	"fleet.example/fleet/agentd/check"
 	"fleet.example/fleet/agentd/credential"
 	"fleet.example/fleet/agentd/installation"
-	"fleet.example/fleet/core/client/proxy"
 	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/system/agentpath"
@@ -86,10 +84,7 @@ func ReachAfresh(ctx context.Context, data string, to wire.OrderReach, clockLag 
 	if err := installation.CheckPrivate(data); err != nil {
 		return fmt.Errorf("the agent could not restart: %w", err)
 	}
-	via := proxy.FromEnv(os.Getenv)
-	if stored, _ := proxy.Load(data); stored != nil { // a start ignores an unreadable setting too
-		via = *stored
-	}
+	via := newProxySource(data).Current()
 	store := credential.Open(credential.Dir(data))
 	if to.Depot == "" {
 		return check.Reach(ctx, store, certificate.Open(credential.Dir(data), store.Machine), via)

@@ -32,8 +32,9 @@ func (s *orderSessions) startRelay(ctx context.Context, o *wire.Order, id string
 	if err != nil {
 		return err
 	}
+	route := s.route()
 	plan, err := json.Marshal(wire.RelayPlan{OrderRelay: *o.Relay, Life: life, Signer: signer, Data: dirs.Data, Runtime: dirs.Runtime,
-		KeySeed: seed.Reveal(), Audience: o.Audience, ProxyRoots: s.route().ProxyRoots})
+		KeySeed: seed.Reveal(), Audience: o.Audience, Proxy: route.Proxy.URL.Reveal(), NoProxy: route.Proxy.NoProxy, ProxyRoots: route.ProxyRoots})
 	if err != nil {
 		return err
 	}

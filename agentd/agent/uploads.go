@@ -28,6 +28,7 @@ func routeToDepot(store *credential.Store, via proxy.Setting, clockLag func() ti
 
 func (a *Agent) dialDepot(grant *wire.DepotGrant, stuck bool) outputupload.Storage {
 	route := a.depotRoute()
+	route.CurrentProxy = func() proxy.Setting { return a.proxy.Load().Setting }
 	route.SaveTraffic = stuck // the watcher still probes both ports, at a rate that R45 allows
 	return watchedWriter{depot.NewWriter(grant, route), func(err error) {
 		a.depotWatch.Note(depot.Location{URL: grant.URL, Pin: grant.Pin}, err)

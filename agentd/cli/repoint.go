@@ -42,10 +42,8 @@ func runRepoint(ctx context.Context, c *command.Call, d agentpath.Dirs) error {
 	if stored != nil && stored.URL == given.URL && stored.RootsPEM == given.RootsPEM {
 		return nil
 	}
-	via := proxy.FromEnv(c.Getenv)
-	if setting, _ := proxy.Load(d.Data); setting != nil {
-		via = *setting
-	}
+	source := proxy.Source{Data: d.Data, Service: proxy.FromEnv(c.Getenv)}
+	via := source.Current()
 	// The stored values come last, so that a plane that is just starting does not make them look wrong.
 	if !reaches(ctx, given, via) || (stored != nil && reaches(ctx, *stored, via)) {
 		return nil

@@ -71,6 +71,10 @@ func (h *host) receive(ctx context.Context, dir string) error {
 	defer rmtree.Remove(objects)
 	defer depot.CollectEarly()()
 	route := depot.Route{Proxy: proxy.Setting{URL: secret.Of(p.Proxy), NoProxy: p.NoProxy}, ProxyRoots: p.ProxyRoots}
+	if p.Keys != nil {
+		source := proxy.Source{Data: string(p.Keys.Data), Service: route.Proxy}
+		route.CurrentProxy = source.Current
+	}
 	route.ClockLag = func() time.Duration { return h.clockLag(ctx) }
 	client := depot.NewClient(p.URL, p.Pin, route)
 	defer client.Close()

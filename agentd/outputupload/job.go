@@ -100,7 +100,7 @@ func (j *job) upload(ctx context.Context) error {
 		case !failing:
 			j.Log.Warn("cannot upload the output of an order; trying again", "order", j.ticket.Order, "error", err)
 		}
-		// A new connection gets the current proxy setting. After a silence, the old one is more patient instead.
+		// After a silence, keep the writer, which is more patient on its next attempt.
 		if !errors.Is(err, depot.ErrSilent) || silences == maxSilences {
 			j.hangUp()
 			silences = 0

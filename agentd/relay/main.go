@@ -62,6 +62,7 @@ func prepare(stdin io.Reader, session string) (*relay, error) {
 		return nil, err
 	}
 	h := &host{plan: plan}
+	h.router.source = proxy.Source{Data: plan.Data, Service: proxy.Setting{URL: secret.Of(plan.Proxy), NoProxy: plan.NoProxy}}
 	return &relay{session: session, life: plan.Life, config: serverConfig(hostKey, guest), host: h}, nil
 }
 
@@ -84,16 +85,19 @@ func certifiedHostKey(plan wire.RelayPlan) (ssh.Signer, error) {
 
 // host is the real machine. It implements machine.
 type host struct {
-	plan  wire.RelayPlan
-	proxy proxy.Setting // the last setting that could be read
-	ports depot.PortHistory
+	plan   wire.RelayPlan
+	router router
+	ports  depot.PortHistory
 }
 
 func (h *host) arrive(ctx context.Context) (waiting, error) {
-	if setting, err := proxy.Load(h.plan.Data); err == nil && setting != nil {
-		h.proxy = *setting
-	}
-	return depot.Arrive(ctx, h.plan.Place, depot.Machine, depot.Route{Proxy: h.proxy, ProxyRoots: h.plan.ProxyRoots, Ports: &h.ports})
+	var arrived *depot.Waiting
+	err := h.router.try(h.plan.Place.URL, func(via proxy.Setting) (err error) {
+		route := depot.Route{Proxy: via, ProxyRoots: h.plan.ProxyRoots, Ports: &h.ports}
+		arrived, err = depot.Arrive(ctx, h.plan.Place, depot.Machine, route)
+		return err
+	})
+	return arrived, err
 }
 
 func (h *host) dial(ctx context.Context, name string) (net.Conn, error) {

@@ -101,6 +101,8 @@ func (r *Refusal) Error() string {
 type Route struct {
 	Proxy      proxy.Setting
 	ProxyRoots string // see proxy.Setting.Apply
+	// CurrentProxy, unless it is nil, replaces Proxy. It is called for each connection, so a retry uses a repaired setting.
+	CurrentProxy func() proxy.Setting
 	// ClockLag returns how far the local clock is known to be behind. A certificate without a pin is verified for that much
 	// later, so that a machine in 1970 reaches a bucket. It can be nil.
 	ClockLag func() time.Duration
@@ -150,6 +152,10 @@ func newClient(url, pin string, route Route, dial dialFunc) *Client {
 		DisableCompression:     true,
 		ExpectContinueTimeout:  2 * time.Second,
 	}
+	if route.CurrentProxy != nil {
+		transport.DialContext = route.throughCurrentProxy(transport.DialContext)
+		route.Proxy = proxy.Setting{}
+	}
 	history := cmp.Or(route.Ports, new(PortHistory))
 	hasSecondPort := Location{URL: url, Pin: pin}.HasSecondPort()
 	if !hasSecondPort || (route.SaveTraffic && !history.usedPlanePort.Load()) {
@@ -158,6 +164,14 @@ func newClient(url, pin string, route Route, dial dialFunc) *Client {
 	ports := &portDialer{open: route.Proxy.Tunnel(transport.DialContext, route.ProxyRoots), config: config, history: history}
 	transport.DialTLSContext = ports.dial
 	return &Client{url: url, pin: pin, transport: transport, ports: ports}
+}
+
+func (r Route) throughCurrentProxy(dial dialFunc) dialFunc {
+	return func(ctx context.Context, network, address string) (net.Conn, error) {
+		ctx, cancel := context.WithTimeout(ctx, connectWithin+silentFor)
+		defer cancel()
+		return r.CurrentProxy().Tunnel(dial, r.ProxyRoots)(ctx, network, address)
+	}
 }
 
 // Borrow returns a client that uses the same connections, and leaves them open when it is closed.

@@ -60,8 +60,11 @@ type RelayPlan struct {
 	Data    string        `json:"data"`
 	Runtime string        `json:"runtime"`
 	// KeySeed and Audience are what the machine's signing key is derived from.
-	KeySeed    string `json:"key_seed"`
-	Audience   string `json:"audience"`
+	KeySeed  string `json:"key_seed"`
+	Audience string `json:"audience"`
+	// Proxy and NoProxy are the agent's setting, which applies unless one is stored in Data.
+	Proxy      string `json:"proxy,omitempty"`
+	NoProxy    string `json:"no_proxy,omitempty"`
 	ProxyRoots string `json:"proxy_roots"`
 }
 
