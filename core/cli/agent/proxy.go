@@ -5,8 +5,10 @@ import (
 	"encoding/json"
 	"errors"
 	"slices"
+	"strings"
 
 	"fleet.example/fleet/core/cli/support/agentmaint"
+	"fleet.example/fleet/core/cli/support/batchcmd"
 	"fleet.example/fleet/core/cli/support/installenv"
 	"fleet.example/fleet/core/client/proxy/proxyflag"
 	"fleet.example/fleet/core/command"
@@ -14,6 +16,7 @@ import (
 	"fleet.example/fleet/core/invocation/factory"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/remote/fanout"
+	"fleet.example/fleet/core/workstation/batch"
 )
 
 var proxySpec = fanout.Spec{Does: "read or change its proxy", Linked: true}
@@ -54,11 +57,13 @@ func runProxyShow(ctx context.Context, e *installenv.Env, c *factory.Call) error
 type proxySetOptions struct {
 	proxy   proxyflag.Options
 	force   bool
+	repair  bool
 	orOrder agentmaint.Options
 }
 
 func proxySetCommand(b installenv.Build) *command.Command {
 	opts := new(proxySetOptions)
+	repair := command.Bool(&opts.repair, "repair", "do not wait for earlier orders, and cancel waiting proxy changes")
 	return &command.Command{
 		Name:    "set",
 		Args:    "MACHINE…|SELECTOR --proxy URL",
@@ -66,9 +71,13 @@ func proxySetCommand(b installenv.Build) *command.Command {
 		Help: `Each machine tests the new setting first, and keeps the old one if the plane does not respond.
 The agent switches to the new setting immediately. Sessions continue.
 
+An order waits for earlier orders, because one of them may install the new proxy. If the old
+setting no longer works, add --repair. The change then runs at the next check-in, even beside a
+stuck download, and cancels the proxy changes that are still waiting.
+
 ` + agentmaint.Help,
 		Max:   -1,
-		Flags: slices.Concat(command.JSONFlags(true), opts.proxy.Flags().With(proxyflag.Force(&opts.force)), proxySpec.Flags(), opts.orOrder.Flags()),
+		Flags: slices.Concat(command.JSONFlags(true), opts.proxy.Flags().With(proxyflag.Force(&opts.force), repair), proxySpec.Flags(), opts.orOrder.Flags()),
 		Run:   factory.Run(installenv.With(b, opts.run)),
 	}
 }
@@ -90,7 +99,12 @@ func (opts *proxySetOptions) run(ctx context.Context, e *installenv.Env, c *fact
 	if err != nil {
 		return err
 	}
-	return opts.orOrder.Run(ctx, c, sel, proxyCall{installer: installer, args: args, input: input})
+
+	opts.orOrder.Batch = proxyBatchPrefix + wire.NewOrderID()
+	if !opts.repair {
+		opts.orOrder.TurnHint = "if that work is stuck on the old proxy, run this command again with --repair"
+	}
+	return opts.orOrder.Run(ctx, c, sel, proxyCall{installer: installer, args: args, input: input, repair: opts.repair})
 }
 
 // proxyCall runs agentd proxy on a machine. It implements agentmaint.Change.
@@ -98,12 +112,54 @@ type proxyCall struct {
 	installer *install.Env
 	args      []string
 	input     []byte
+	repair    bool
 }
 
-func (p proxyCall) AsOrder(wire.MachineAgent) (agentmaint.Order, error) {
+func (p proxyCall) AsOrder(agent wire.MachineAgent) (agentmaint.Order, error) {
 	order := agentmaint.AgentdOrder(p.args...)
 	order.Input = p.input
-	return order, nil
+	if !p.repair {
+		return order, nil
+	}
+
+	order.InTurn = false
+	order.Repair = true
+	return order, agentmaint.RequireNewAgent(agent)
+}
+
+// proxyBatchPrefix lets a repair recognize earlier proxy changes. A wire.Order.Replaces tag would also make ordinary changes
+// cancel each other, although the orders between them may need the first one.
+const proxyBatchPrefix = "fleet-proxy-"
+
+// Supersede cancels the waiting changes that would otherwise run after a repair, and undo it.
+func (p proxyCall) Supersede(ctx context.Context, client *batchcmd.Client, ordered []batch.Member) {
+	if !p.repair {
+		return
+	}
+
+	repairs := map[string]batch.Member{}
+	for _, m := range ordered {
+		if m.Err == nil {
+			repairs[m.ID] = m
+		}
+	}
+
+	err := client.Results.EachOrder(ctx, wire.OrderFilter{State: wire.OrderWaiting}, func(o wire.OrderRecord, _ int) error {
+		repair, isRepaired := repairs[o.Machine]
+		if !isRepaired || o.Batch == repair.Order.Batch || !strings.HasPrefix(o.Batch, proxyBatchPrefix) {
+			return nil
+		}
+
+		if _, err := client.Client.CancelOrder(ctx, o.Machine, o.ID); err != nil {
+			client.Call.Notef("warning: %s: cannot cancel the earlier proxy change %s: %s", repair.Name, o.ID, err)
+		} else {
+			client.Call.Notef("fleet: %s: cancelled the earlier proxy change %s", repair.Name, o.ID)
+		}
+		return nil
+	})
+	if err != nil {
+		client.Call.Notef("warning: cannot look for earlier proxy changes: %s", err)
+	}
 }
 
 func (p proxyCall) OverSSH(ctx context.Context, one *fanout.One) (fanout.Outcome, error) {

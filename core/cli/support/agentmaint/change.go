@@ -49,6 +49,11 @@ type Preparer interface {
 	PrepareOrders(ctx context.Context, client *batchcmd.Client, jobs []batch.Job) []batch.Job
 }
 
+// Superseder is a Change that cancels earlier orders, once the plane has accepted its own.
+type Superseder interface {
+	Supersede(ctx context.Context, client *batchcmd.Client, ordered []batch.Member)
+}
+
 // Finisher is a Change that has more to do after fleet has followed its orders.
 type Finisher interface {
 	Finish(ctx context.Context, client *batch.Client, ordered []batch.Member) error

@@ -29,6 +29,7 @@ type Options struct {
 	SignKey  string
 	Batch    string // the ID of the batch; empty for a random one
 	Detach   bool   // leave the orders, and do not wait for them
+	TurnHint string // see follow.Watch
 	// OnlyFailures prints only failures. The caller reports the machines that succeeded or are still waiting.
 	OnlyFailures bool
 	// SignsOverSSH means that the command can need --sign-key without an order.

@@ -182,6 +182,9 @@ func (r *orOrder) carryOut(ctx context.Context, machines []lookup.Machine) error
 		}
 		id = cmp.Or(r.opts.Batch, wire.NewOrderID())
 		ordered = r.submitJobs(ctx, id, jobs, failedOverSSH)
+		if superseder, ok := r.change.(Superseder); ok {
+			superseder.Supersede(ctx, r.client, ordered)
+		}
 	}
 	if ctx.Err() != nil {
 		return batch.Interrupted("batch", id)
@@ -199,6 +202,7 @@ func (r *orOrder) followOrders(ctx context.Context, report *fanout.Report, id st
 		watch := follow.Watch{Report: report, Plane: r.client.Results, Machines: r.client.Client, Batch: id, Incidental: true}
 		return watch.Detach(ordered)
 	}
+	r.client.TurnHint = r.opts.TurnHint
 	return r.client.Follow(ctx, report, id, ordered, false)
 }
 

@@ -25,8 +25,9 @@ type Batches = batch.Client
 type Client struct {
 	*Batches
 	Call *factory.Call
-	// Dismisses is passed to follow.Watch.
+	// Dismisses and TurnHint are passed to follow.Watch.
 	Dismisses bool
+	TurnHint  string
 
 	via reach.Reach
 	key *keyring.Key
@@ -96,7 +97,7 @@ func (o *Client) FindMachine(ctx context.Context, c *factory.Call, word string) 
 // Follow reports on a batch that was just submitted. Unless "detach" is set, it waits for the machines that are present
 // and prints their output.
 func (o *Client) Follow(ctx context.Context, report *fanout.Report, name string, members []batch.Member, detach bool) error {
-	watch := follow.Watch{Report: report, Plane: o.Results, Machines: o.Client, Batch: name, Dismisses: o.Dismisses}
+	watch := follow.Watch{Report: report, Plane: o.Results, Machines: o.Client, Batch: name, Dismisses: o.Dismisses, TurnHint: o.TurnHint}
 	if detach {
 		return watch.Detach(members)
 	}

@@ -49,7 +49,7 @@ func stuckWords(code string) string {
 	case wire.StuckCertificate:
 		return "the machine sees the wrong certificate, possibly from a captive portal"
 	case wire.StuckProxy:
-		return "the machine's proxy does not allow connections to the depot"
+		return "the machine's proxy is down, rejects its credentials or blocks the depot; fleet show has the cause"
 	case wire.StuckFailing:
 		return "the depot returns an error to the machine"
 	}

@@ -87,6 +87,11 @@ func (s *watching) explainDelay(m batch.Member) {
 			name := s.Report.Label(m.Machine)
 			s.notef("fleet: %s: %s; see fleet order ls --machine %s", name, text, command.Quote(name))
 		}
+
+		waitsForWork := reason == wire.OrderWaitsTurn || reason == wire.CodeBusy || reason == wire.CodeOrderAlone
+		if waitsForWork && s.TurnHint != "" && s.firstTime(s.TurnHint) {
+			s.notef("fleet: %s", s.TurnHint)
+		}
 	}
 }
 

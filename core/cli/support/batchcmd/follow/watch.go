@@ -52,6 +52,8 @@ type Watch struct {
 	Incidental bool
 	// Dismisses is set if the caller dismisses the failures afterwards, so that the summary does not suggest it.
 	Dismisses bool
+	// TurnHint, if set, says how to avoid waiting for other work.
+	TurnHint string
 }
 
 const (
