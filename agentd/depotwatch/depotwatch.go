@@ -156,6 +156,16 @@ func (w *Watcher) followOutage(ctx context.Context) {
 }
 
 func warningFor(at depot.Location, err error) *wire.Blocker {
+	const consequence = ", so output, file transfers and shells cannot get through"
+	if depot.ProxyRejectsCredentials(err) {
+		return &wire.Blocker{
+			Code:     wire.CodeDepotBlocked,
+			Severity: wire.SeverityWarn,
+			Detail:   "the machine's proxy rejects its credentials" + consequence,
+			Remedy:   "check-ins may stop soon too; put the proxy's URL with the new password in FILE, and run: fleet proxy set MACHINE --or-order --repair --proxy-file FILE",
+		}
+	}
+
 	port := "443"
 	if u, err := url.Parse(at.URL); err == nil {
 		port = cmp.Or(u.Port(), port)
@@ -177,5 +187,5 @@ func warningFor(at depot.Location, err error) *wire.Blocker {
 		remedy += `, or see "Use only port 443" in docs/guides/plane.md`
 	}
 	return &wire.Blocker{Code: wire.CodeDepotBlocked, Severity: wire.SeverityWarn, Remedy: remedy,
-		Detail: problem + " on port " + tried + ", so output, file transfers and shells cannot get through"}
+		Detail: problem + " on port " + tried + consequence}
 }

@@ -76,7 +76,7 @@ var (
 type (
 	proxyError struct {
 		error
-		forbids bool
+		forbids, rejectsCredentials bool
 	}
 	untrustedError struct{ error } // the system's roots do not verify the certificate
 )
@@ -85,6 +85,12 @@ type (
 func ProxyForbids(err error) bool {
 	failure, _ := errors.AsType[proxyError](err)
 	return failure.forbids
+}
+
+// ProxyRejectsCredentials reports whether a request failed because the proxy wants a different user or password.
+func ProxyRejectsCredentials(err error) bool {
+	failure, _ := errors.AsType[proxyError](err)
+	return failure.rejectsCredentials
 }
 
 // Refusal is an answer of the depot that is not a success.
@@ -262,8 +268,12 @@ func (c *Client) unreachable(ctx context.Context, err error) error {
 	switch {
 	case bothFailed:
 		own := describeFailure(both.own)
-		if refusal, is := own.(proxyError); is && !proxy.Forbids(both.plane) {
-			own = proxyError{error: refusal.error} // port 443 is allowed, so the depot may only be restarting
+		if refusal, is := own.(proxyError); is {
+			own = proxyError{
+				error:              refusal.error,
+				forbids:            refusal.forbids && proxy.Forbids(both.plane),                       // if port 443 is allowed, the depot may only be restarting
+				rejectsCredentials: refusal.rejectsCredentials || proxy.RejectsCredentials(both.plane), // Squid checks the port before the password
+			}
 		}
 		err = fmt.Errorf("%w; port %s also failed: %v", own, planePort, describeFailure(both.plane))
 	case ctx.Err() == nil || proxy.Failure(err) != nil:
@@ -283,7 +293,7 @@ func (c *Client) unreachable(ctx context.Context, err error) error {
 func describeFailure(err error) error {
 	switch failure := proxy.Failure(err); {
 	case failure != nil:
-		return proxyError{errors.New(strings.Replace(failure.Error(), "the plane", "the depot", 1)), proxy.Forbids(err)}
+		return proxyError{failure, proxy.Forbids(err), proxy.RejectsCredentials(err)}
 	case errors.Is(err, context.Canceled):
 		return ErrSilent
 	case errors.As(err, new(*tls.CertificateVerificationError)):

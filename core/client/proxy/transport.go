@@ -99,7 +99,7 @@ func (r refusal) Error() string {
 	if r == http.StatusProxyAuthRequired {
 		return "the proxy requires a valid user and password (status 407)"
 	}
-	return fmt.Sprintf("the proxy did not connect to the plane (status %d)", int(r))
+	return fmt.Sprintf("the proxy did not connect to the server (status %d)", int(r))
 }
 
 // Forbids reports whether err says that the proxy works, and that its rules do not allow the connection.
@@ -109,6 +109,15 @@ func Forbids(err error) bool {
 	}
 	op, ok := errors.AsType[*net.OpError](err) // net/http has no type for the replies of RFC 1928
 	return ok && strings.HasPrefix(op.Op, "socks") && strings.Contains(op.Err.Error(), "not allowed by ruleset")
+}
+
+// RejectsCredentials reports whether err says that the proxy wants a different user or password.
+func RejectsCredentials(err error) bool {
+	if r, ok := errors.AsType[refusal](err); ok {
+		return r == http.StatusProxyAuthRequired
+	}
+	op, ok := errors.AsType[*net.OpError](err)
+	return ok && strings.HasPrefix(op.Op, "socks") && strings.Contains(op.Err.Error(), "authentication")
 }
 
 // Failure returns a descriptive error if the proxy caused err, and nil otherwise. The result does not wrap

@@ -317,7 +317,8 @@ func (f *Facts) unhealthyIn(r planner.Summary, in planner.MachineSummary, m subj
 func lacksEntry(m planner.MachineSummary) bool { return m.Remedy == planner.RemedyEach }
 
 func (f *Facts) keptFromDepot(m subject) []remedy.Step {
-	return []remedy.Step{remedy.Fix("if the depot is running, allow its host and port in the firewall or proxy").By("the administrator of " + m.arg + "'s network"),
+	return []remedy.Step{remedy.Look("for the cause, such as a rejected proxy password", "show", m.arg),
+		remedy.Fix("if a firewall or proxy blocks the depot, allow its host and port").By("the administrator of " + m.arg + "'s network"),
 		remedy.Fix("after that, to clear the warning immediately", "run", m.arg, "--", "echo", "ok").By(m.who)}
 }
 
