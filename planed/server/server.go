@@ -27,6 +27,7 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/core/system/durable"
+	"fleet.example/fleet/core/system/socket"
 	"fleet.example/fleet/core/text/redact"
 	"fleet.example/fleet/planed/admin"
 	"fleet.example/fleet/planed/api"
@@ -219,7 +220,7 @@ func openCertificates(o *Options, own *authority) (certificates, error) {
 // listenTCP listens on an address. flag is the command-line flag that sets this
 // address; it appears in the error's hint.
 func listenTCP(addr, flag string) (net.Listener, error) {
-	l, err := net.Listen("tcp", addr)
+	l, err := socket.ListenTCP(addr)
 	if err == nil {
 		return l, nil
 	}

@@ -18,6 +18,7 @@
 //   - distance: returning to a session, Ctrl-C, input and forwards at a round trip of 100 ms
 //   - sharing: keystrokes during a copy, and a copy beside an idle shell
 //   - upload: fleet run --file to a distant depot, compared with curl
+//   - throughput: fleet run --file through a nearby depot to a machine
 //   - orders: fleet run on one machine
 //
 // The first argument is the directory of the programs, which must contain artifacts/. An
@@ -76,7 +77,7 @@ func run(ctx context.Context, bin, part string, size manySize, tree recopiedTree
 		do   func(context.Context, *bench) error
 	}{{"warm", warm}, {"connect", connect}, {"trips", trips}, {"jumps", jumps}, {"many", size.measure}, {"sudo", size.throughSudo},
 		{"links", links}, {"copies", copies}, {"gigabyte", gigabyte}, {"copybytes", copyBytes}, {"watches", watches}, {"sessions", sessions}, {"distance", distance},
-		{"recopy", tree.measure}, {"sharing", sharing}, {"upload", upload}, {"orders", orders}, {"meetings", relays}} {
+		{"recopy", tree.measure}, {"sharing", sharing}, {"upload", upload}, {"throughput", throughput}, {"orders", orders}, {"meetings", relays}} {
 		if part != "" && part != p.name {
 			continue
 		}

@@ -32,6 +32,17 @@ func upload(ctx context.Context, b *bench) error {
 	})
 }
 
+// throughput measures a file's way to the depot and on to a machine, without a limit on the link's speed.
+func throughput(ctx context.Context, b *bench) error {
+	return onFarBox(ctx, b, func(f farBox) error {
+		return f.withDepot(ctx, func(*wan.Proxy) error {
+			f.link.SetProfile(wan.Profile{})
+			change := func() error { return f.script("head -c 256M /dev/urandom >large; sync") }
+			return turnsApart(7, change, f.line("fleet run --file, 256 MiB", "sh", f.shellArgs("fleet run box --file large -- true")...))
+		})
+	})
+}
+
 // withDepot runs a depot behind a proxy until use() returns.
 func (f farBox) withDepot(ctx context.Context, use func(link *wan.Proxy) error) error {
 	at := f.lab.PlaneAddr()

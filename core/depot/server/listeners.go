@@ -17,13 +17,13 @@ const formerListenVariable = "DEPOTD_FORMER_LISTEN"
 // listen returns one listener for the depot's address, its former addresses and the plane's port, so that they share a
 // connection limit. Only the first is required.
 func listen(address string, getenv func(string) string, log *slog.Logger) (net.Listener, error) {
-	own, err := net.Listen("tcp", address)
+	own, err := socket.ListenTCP(address)
 	if err != nil {
 		return nil, err
 	}
 	all := []net.Listener{own}
 	for former := range strings.FieldsFuncSeq(getenv(formerListenVariable), func(r rune) bool { return r == ',' }) {
-		if l, err := net.Listen("tcp", former); err != nil {
+		if l, err := socket.ListenTCP(former); err != nil {
 			log.Warn("cannot listen on a former address", "error", err)
 		} else {
 			all = append(all, l)
