@@ -470,11 +470,19 @@ func (c *Client) explain(err error) error {
 		if off := c.clockError(err, time.Now()); off != nil {
 			return off
 		}
-		return failed("the server is not the plane: its certificate was not issued by the plane's CA; it has also expired or is not valid yet", err)
+		return wrongCertificate("was not issued by the plane's CA, and has expired or is not valid yet", err)
 	case errors.As(err, &unknown):
-		return failed("the server is not the plane: its certificate was not issued by the plane's CA", err)
+		return wrongCertificate("was not issued by the plane's CA", err)
 	case errors.As(err, &name):
-		return failed("the server is not the plane: its certificate is for another host name", err)
+		return wrongCertificate("is for another host name", err)
 	}
 	return c.networkError(err)
+}
+
+func wrongCertificate(problem string, cause error) error {
+	text := "the server is not the plane: its certificate " + problem
+	if cert := planecert.Rejected(cause); cert != nil && !planecert.IsFromPlane(cert) {
+		text += " (issuer: " + planecert.Issuer(cert) + "); " + planecert.InspectionHint
+	}
+	return failed(text, cause)
 }

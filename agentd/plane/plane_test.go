@@ -282,3 +282,19 @@ func TestClockErrorNeedsThePlanesCertificate(t *testing.T) { // R22, R27
 		}
 	}
 }
+
+func TestInspectedConnectionNamesIssuer(t *testing.T) {
+	p, doc := fakeplane.Start(t)
+	inspector := httptest.NewTLSServer(http.NotFoundHandler())
+	defer inspector.Close()
+
+	c, err := New(credential.Plane{URL: inspector.URL, RootsPEM: p.Roots}, nil, proxy.Setting{})
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	const want = `(issuer: "O=Acme Co"); if the network uses TLS inspection`
+	if _, err = c.Check(t.Context(), cred(doc), mark, []byte("{}")); err == nil || !strings.Contains(err.Error(), want) {
+		t.Errorf("got %v, want %s", err, want)
+	}
+}

@@ -354,9 +354,17 @@ func (c *Client) unreachable(err error) error {
 	var unknown x509.UnknownAuthorityError
 	var host x509.HostnameError
 	var invalid x509.CertificateInvalidError
+	cert := planecert.Rejected(err)
+	isForeign := cert != nil && !planecert.IsFromPlane(cert)
 	switch {
 	case errors.Is(err, syscall.ECONNREFUSED):
 		e.Hint = "on the plane's host, check that planed is running: sudo planed status"
+	case isForeign && errors.As(err, &unknown):
+		e.Code = "plane_untrusted"
+		e.Hint = foreignIssuerHint(cert) + "; only if the plane's operator changed its root, log in again with --ca-pin"
+	case isForeign && errors.As(err, &host):
+		e.Code = "plane_untrusted"
+		e.Hint = foreignIssuerHint(cert) + "; otherwise use the URL that was given to planed init"
 	case errors.As(err, &unknown):
 		e.Code = "plane_untrusted"
 		e.Hint = "the certificate is not signed by this plane's root CA, so this may be a different server; if the root has changed, log in again with --ca-pin"
@@ -368,6 +376,10 @@ func (c *Client) unreachable(err error) error {
 		e.Hint = "the local clock reads " + printable.Time(time.Now()) + "; if that is wrong, correct it; otherwise ask the plane's operator to check its clock and certificate"
 	}
 	return e
+}
+
+func foreignIssuerHint(cert *x509.Certificate) string {
+	return "the certificate was issued by " + planecert.Issuer(cert) + "; " + planecert.InspectionHint
 }
 
 // notAPlane returns the error for a response that does not come from a plane, such as a captive portal page, a

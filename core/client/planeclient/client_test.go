@@ -281,3 +281,25 @@ func TestVerifyPinAcceptsOnlyPinnedRoot(t *testing.T) {
 		t.Error("the certificate of another host was accepted")
 	}
 }
+
+func TestInspectedConnectionNamesIssuer(t *testing.T) {
+	_, authority := fakePlane(t, nil)
+	inspector := httptest.NewTLSServer(http.NotFoundHandler())
+	defer inspector.Close()
+
+	c, err := New(Options{URL: inspector.URL, RootsPEM: pemOf(authority.Root)})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer c.Close()
+
+	_, requestErr := c.Version(t.Context())
+	_, loginErr := VerifyPin(t.Context(), inspector.URL, ca.Pin(authority.Root))
+
+	const want = `issued by "O=Acme Co"; if the network uses TLS inspection`
+	for code, err := range map[string]error{"plane_untrusted": requestErr, "plane_pin_mismatch": loginErr} {
+		if f := fault.Of(err); f == nil || f.Code != code || !strings.Contains(f.Hint, want) {
+			t.Errorf("got %#v, want %s with the hint %s", f, code, want)
+		}
+	}
+}

@@ -119,10 +119,15 @@ func pinned(chain []*x509.Certificate, want [sha256.Size]byte, host string) (*x5
 		}
 	}
 	if root == nil {
+		hint := "this may be a different server; compare the pin with the output of planed init"
+		if !planecert.IsFromPlane(chain[0]) {
+			hint = foreignIssuerHint(chain[0]) + "; otherwise " + hint
+		}
+
 		last := sha256.Sum256(chain[len(chain)-1].RawSubjectPublicKeyInfo)
 		return nil, fault.New(fault.Refused, "plane_pin_mismatch",
 			"the plane does not present the pinned root: expected sha256:%x, got sha256:%x", want, last).
-			WithHint("this may be a different server; compare the pin with the output of planed init")
+			WithHint("%s", hint)
 	}
 	roots := x509.NewCertPool()
 	roots.AddCert(root)
