@@ -324,7 +324,7 @@ func (e *enrolling) ensureAdmitted(ctx context.Context, roots string, signers []
 	if err != nil {
 		return err
 	}
-	request := enroll.Request{Installation: installation, Notice: e.Notef}
+	request := enroll.Request{Installation: installation, Notice: e.Notef, NetworkHint: e.proxy.hint()}
 	var got granted
 	if e.admission != nil {
 		got, err = e.useAdmission(ctx, request)

@@ -94,15 +94,25 @@ func (p proxyPlan) setting() *proxy.Setting { return cmp.Or(p.next, p.stored, &p
 
 // advise adds a hint about proxies if err reports that the plane is unreachable.
 func (p proxyPlan) advise(err error) error {
-	switch f := fault.Of(err); {
-	case f == nil || f.Exit != fault.Unreachable || p.asked:
+	f := fault.Of(err)
+	if f == nil || f.Exit != fault.Unreachable || p.asked {
 		return err
-	case p.setting().Address() != "":
-		return f.WithHint("this machine uses the proxy %s; to connect directly, add --proxy off", p.setting().Address())
-	case f.Hint == "":
-		return f.WithHint("if this machine needs a proxy, add --proxy URL")
 	}
-	return err
+	if f.Hint != "" && p.setting().Address() == "" {
+		return err
+	}
+	return f.WithHint("%s", p.hint())
+}
+
+// hint suggests another route to an unreachable plane. It returns "" if the user chose the route.
+func (p proxyPlan) hint() string {
+	switch address := p.setting().Address(); {
+	case p.asked:
+		return ""
+	case address != "":
+		return "this machine uses the proxy " + address + "; to connect directly, add --proxy off"
+	}
+	return "if this machine needs a proxy, add --proxy URL"
 }
 
 // apply makes the change during an install, and reports the result with notef(). If a proxy was only detected in the

@@ -50,6 +50,9 @@ func Join(ctx context.Context, p *plane.Client, file *join.Admission, r Request)
 		if tries == 0 {
 			r.Notice("%s; retrying for %v", failure, joinWithin)
 		}
+		if tries == 1 && r.NetworkHint != "" && !errors.As(failure, new(*plane.Refusal)) {
+			r.Notice("%s", r.NetworkHint)
+		}
 		err := pauses.Wait(ctx)
 		if errors.Is(err, context.DeadlineExceeded) {
 			return nil, fault.New(fault.Unreachable, "plane_unreachable", "cannot join at %s: %w", file.Plane.URL, failure).WithHint("run the same command again")

@@ -46,6 +46,8 @@ type Request struct {
 	Show func(wire.EnrollAnswer, join.Code)
 	// Notice reports progress and temporary problems to the person.
 	Notice func(format string, args ...any)
+	// NetworkHint, if set, is what Join suggests when it gets no response from the plane.
+	NetworkHint string
 }
 
 // Approved holds the record and the secret of a newly admitted machine.

@@ -1,0 +1,43 @@
+package enroll
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http/httptest"
+	"testing"
+
+	"fleet.example/fleet/agentd/credential"
+	"fleet.example/fleet/agentd/plane"
+	"fleet.example/fleet/core/client/proxy"
+	"fleet.example/fleet/core/protocol/join"
+	"fleet.example/fleet/core/secret"
+)
+
+func TestUnreachablePlaneGetsHintWhileJoinRetries(t *testing.T) {
+	portal := httptest.NewServer(nil) // speaks no TLS
+	defer portal.Close()
+
+	client, err := plane.New(credential.Plane{URL: "https://" + portal.Listener.Addr().String()}, nil, proxy.Setting{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer client.Close()
+
+	ctx, interrupt := context.WithCancel(t.Context())
+	defer interrupt()
+	request := Request{Installation: secret.New(""), NetworkHint: "add --proxy URL"}
+	request.Notice = func(format string, args ...any) {
+		if fmt.Sprintf(format, args...) == request.NetworkHint {
+			interrupt()
+		}
+	}
+
+	admission := &join.Admission{Credential: secret.New("fm_")}
+	if admission.OneTime, err = join.NewOneTime(); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := Join(ctx, client, admission, request); !errors.Is(err, context.Canceled) {
+		t.Errorf("got %v, want an interrupt after the hint", err)
+	}
+}
