@@ -65,7 +65,7 @@ echo 'cp first second' | fleet attach --detach box keys`, "")
 
 // discardsBlindKeys types Enter while the connection is down and the program asks a question.
 func (b devBox) discardsBlindKeys() {
-	window := b.typing("exec", "-t", "box", "--", "sh", "-c", `echo begun; for n in 1 2; do
+	window := b.typing("exec", "-t", "box", "--", "sh", "-c", `stty intr undef kill '^C'; echo begun; for n in 1 2; do
 	until [ -e ask$n ]; do sleep 0.1; done; echo "Push $n?"; echo asked >asked$n; read answer; echo "answer $n is [$answer]"; done`)
 	window.shows("begun")
 	ask := func(n string) {
@@ -75,7 +75,8 @@ func (b devBox) discardsBlindKeys() {
 
 	b.ssh.Stall() // the connection survives, so the key arrives as it would with ssh
 	io.WriteString(window.terminal, "\n")
-	window.shows("connection lost (no answer for 8s)")
+	window.shows(`connection lost (no answer for 8s), waiting; Ctrl-\ detaches`)
+	io.WriteString(window.terminal, "\x03") // must not leave the session, where it only erases an empty line
 	ask("1")
 	b.ssh.Flow()
 	window.shows("answer 1 is []")

@@ -335,9 +335,12 @@ func (c *Client) follow(ctx context.Context, s *Stream, id string, f *follower) 
 		case f.back.patience < 0:
 			return nil, f.at, f.connectionLost(id, err)
 		}
+		f.askWhyEnded(ctx, c.dialer)
+		if f.previous.onlyStalled() {
+			f.Keyboard.noteStall(f.previous.silentSince)
+		}
 		f.connected(false)
 		f.notice("connection lost (" + err.Error() + "), reconnecting")
-		f.askWhyEnded(ctx, c.dialer)
 		useless := !f.use || (f.at == at && time.Since(begun) < usefulAfter)
 		switch {
 		case !useless:

@@ -10,7 +10,7 @@ import (
 	"fleet.example/fleet/core/text/ansi"
 )
 
-// The client discards keys only where ssh would lose them too (R34):
+// The client discards keys only after an outage (R34):
 //
 //   - A connection that survives delivers every key, in order. So does one that fleet itself replaces after a silence shorter
 //     than frame.MaxStall.
@@ -29,6 +29,9 @@ type Keyboard struct {
 	Discarding, Discarded func()
 	// Recovered is called when a connection that was reported as lost responds again.
 	Recovered func()
+	// Stalled, if set, is called before a silent connection is reported as lost. Keys still arrive if the silence ends by
+	// this wall-clock time.
+	Stalled func(until time.Time)
 }
 
 // endedConn holds the wall-clock times of a connection that has ended.
@@ -40,6 +43,12 @@ type endedConn struct {
 // onlyStalled reports whether fleet itself ended the connection, and has a new one after a short silence.
 func (c endedConn) onlyStalled() bool {
 	return c.wasAbandoned && time.Since(c.silentSince) < frame.MaxStall
+}
+
+func (k *Keyboard) noteStall(silentSince time.Time) {
+	if k.Stalled != nil {
+		k.Stalled(silentSince.Add(frame.MaxStall))
+	}
 }
 
 // askWhyEnded is called before and after a reconnect, which can either record the mux's answer or overwrite it.

@@ -165,6 +165,7 @@ func (w *keyWatch) escalate(buf []byte) []byte {
 		return frame.Append(buf, frame.Ping, []byte(pingProbe))
 	case probed:
 		w.state = lost
+		w.f.Keyboard.noteStall(w.silentSince)
 		w.f.connected(false)
 		w.f.notice(fmt.Sprintf("connection lost (no answer for %s), waiting", lostAfter))
 	}

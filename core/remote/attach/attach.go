@@ -104,10 +104,6 @@ func Run(parent context.Context, agent *reach.Agent, streams Streams, transfer T
 	case streams.Pty:
 		// A pipe may lead to the terminal, as tee does, and the terminal would then answer old queries.
 		local.Terminal = local.Terminal || (streams.FromOldest && !isFile(agent.One.Out))
-		var err error
-		if restoreTerminal, err = terminal(c.Call, &local, streams.DetachKey, shown, disconnect); err != nil {
-			return err
-		}
 		local.Notice = func(text string) { // a terminal in raw mode needs \r\n
 			c.Stderr.Printf("fleet: %s: %s\r\n", agent.Target.Name(), text)
 		}
@@ -116,6 +112,11 @@ func Run(parent context.Context, agent *reach.Agent, streams Streams, transfer T
 			announce = shown.announce
 		}
 		local.Keyboard = guardKeys(agent, shown, announce)
+
+		var err error
+		if restoreTerminal, err = terminal(c.Call, &local, streams.DetachKey, shown, disconnect); err != nil {
+			return err
+		}
 	case streams.Input:
 		local.Keyboard = guardKeys(agent, shown, agent.NoteConnection)
 		input := &terminalInput{terminal: c.Stdin, leave: disconnect}

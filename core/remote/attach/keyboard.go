@@ -8,6 +8,7 @@ import (
 	"io"
 	"strings"
 	"sync/atomic"
+	"time"
 
 	"fleet.example/fleet/core/client/agentclient"
 	"fleet.example/fleet/core/command"
@@ -46,6 +47,15 @@ func (k DetachKey) key() ansi.Key {
 	return ansi.Control(rune(char[0]))
 }
 
+// hint tells the user how to detach.
+func (k DetachKey) hint() string {
+	if k.key() == ansi.NoKey {
+		return "Enter ~ . detaches"
+	}
+	name := cmp.Or(string(k), defaultDetachKey)
+	return "Ctrl-" + strings.ToUpper(name[len(name)-1:]) + " detaches"
+}
+
 // errTerminalGone means that the person has closed the window.
 var errTerminalGone = errors.New("the terminal is gone")
 
@@ -75,13 +85,14 @@ const (
 )
 
 // keyboard filters the input of a terminal in raw mode. The detach key leaves the session. So do Enter, a tilde and a dot, and
-// two tildes after Enter send one, as in ssh(1). Ctrl-C leaves while the connection is down. All other input passes
-// unchanged, and so does a bracketed paste.
+// two tildes after Enter send one, as in ssh(1). Ctrl-C leaves while the connection is down, except during a stall. All other
+// input passes unchanged, and so does a bracketed paste.
 type keyboard struct {
 	r        io.Reader
 	detach   ansi.Key
 	leave    context.CancelCauseFunc
 	offline  atomic.Bool
+	stallEnd atomic.Int64 // in Unix nanoseconds; see agentclient.Keyboard.Stalled
 	question question
 
 	sequence []byte // the incomplete escape sequence
@@ -91,6 +102,20 @@ type keyboard struct {
 	tilde    []byte // the held tilde, as the terminal has sent it
 	out      bytes.Buffer
 	left     error // why the person leaves
+}
+
+func (k *keyboard) setConnected(connected bool) {
+	k.offline.Store(!connected)
+	if connected {
+		k.stallEnd.Store(0)
+	}
+}
+
+func (k *keyboard) stallUntil(end time.Time) { k.stallEnd.Store(end.UnixNano()) }
+
+// isCutOff reports whether the session can no longer be expected to get the keys.
+func (k *keyboard) isCutOff() bool {
+	return k.offline.Load() && time.Now().UnixNano() >= k.stallEnd.Load()
 }
 
 func (k *keyboard) Read(p []byte) (int, error) {
@@ -151,7 +176,7 @@ func (k *keyboard) press(key ansi.Key, sent []byte) {
 		k.out.Write(sent)
 	case key == k.detach, key == '.' && k.tilde != nil:
 		k.left = agentclient.ErrDetached
-	case key == ctrlC && (k.offline.Load() || k.question.isOpen()):
+	case key == ctrlC && (k.isCutOff() || k.question.isOpen()):
 		k.left = agentclient.ErrInterrupted
 	case k.question.isOpen():
 		if isEnter {

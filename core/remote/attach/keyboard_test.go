@@ -5,6 +5,7 @@ import (
 	"io"
 	"strings"
 	"testing"
+	"time"
 
 	"fleet.example/fleet/core/client/agentclient"
 )
@@ -64,6 +65,31 @@ func TestCtrlCLeavesWhileOffline(t *testing.T) {
 		if sent, cause := typeKeys(k, key); sent != "" || cause != agentclient.ErrInterrupted {
 			t.Errorf("%q: the session gets %q; %v", key, sent, cause)
 		}
+	}
+}
+
+func TestCtrlCDuringStall(t *testing.T) { // R34
+	for _, c := range []struct {
+		name      string
+		left      time.Duration
+		recovered bool
+		wantSent  string
+	}{
+		{"keys are still delivered", time.Hour, false, "\x03"},
+		{"the silence is too long", -time.Second, false, ""},
+		{"a reset after the stall ended", time.Hour, true, ""},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			k := new(keyboard)
+			k.stallUntil(time.Now().Add(c.left))
+			k.setConnected(c.recovered)
+			k.setConnected(false)
+
+			sent, cause := typeKeys(k, "\x03")
+			if sent != c.wantSent || (cause == agentclient.ErrInterrupted) != (sent == "") {
+				t.Errorf("the session got %q (%v), want %q", sent, cause, c.wantSent)
+			}
+		})
 	}
 }
 

@@ -18,6 +18,7 @@ type StatusLine struct {
 	mu     sync.Mutex
 	shown  bool
 	asking bool
+	wayOut string    // ends the line while the connection is down
 	keys   *question // set once a session reads the terminal
 }
 
@@ -46,23 +47,31 @@ func (s *StatusLine) draw(text string) {
 		return
 	}
 	s.shown = text != ""
-	if s.shown {
-		text = s.format(text)
+	switch {
+	case s.shown && s.asking: // a question needs the whole line
+		text = s.format(text, "")
+	case s.shown:
+		text = s.format(text, s.wayOut)
 	}
 	io.WriteString(s.call.Stderr.Raw(), makeRoom+clearBelow+text+goBack)
 }
 
 // drawOnTop writes over the first row of a full-screen program, where the text stays until the program redraws that row.
 func (s *StatusLine) drawOnTop(text string) {
-	io.WriteString(s.call.Stderr.Raw(), "\x1b7\x1b[H\x1b[0;7m"+s.format(text)+"\x1b8")
+	io.WriteString(s.call.Stderr.Raw(), "\x1b7\x1b[H\x1b[0;7m"+s.format(text, "")+"\x1b8")
 }
 
-func (s *StatusLine) format(text string) string {
+// format shortens the text so that it fits into one row together with the suffix.
+func (s *StatusLine) format(text, suffix string) string {
 	text = printable.Line("fleet: " + s.machine + ": " + text)
-	if width := command.TerminalWidth(s.call.Stderr); width > 1 {
-		return printable.Fit(text, width-1)
+	switch room := command.TerminalWidth(s.call.Stderr) - 1; {
+	case room < 1: // the width is unknown
+		return text + suffix
+	case room <= len(suffix):
+		return printable.Fit(text, room)
+	default:
+		return printable.Fit(text, room-len(suffix)) + suffix
 	}
-	return text
 }
 
 // Agrees offers an action. No key of the answer reaches the session.
@@ -90,6 +99,14 @@ func (s *StatusLine) connected(keys *question) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.keys = keys
+	s.wayOut = ""
+}
+
+// offerWayOut adds a hint to each status until the next connection.
+func (s *StatusLine) offerWayOut(hint string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.wayOut = "; " + hint
 }
 
 // question diverts the terminal's input from the session while fleet itself waits for Enter.

@@ -49,10 +49,14 @@ func terminal(c *command.Call, at *agentclient.Attachment, detach DetachKey, sho
 	at.Sizes = sizes
 	input := &keyboard{r: c.Stdin, detach: detach.key(), leave: cancel}
 	at.Stdin = input
+	at.Keyboard.Stalled = input.stallUntil
 	raw := false
 	at.Connected = func(connected bool) {
 		shown.status.connected(&input.question)
-		input.offline.Store(!connected)
+		input.setConnected(connected)
+		if !connected {
+			shown.status.offerWayOut(detach.hint())
+		}
 		if connected && !raw {
 			raw = true
 			if _, err := term.MakeRaw(fd); err != nil {
