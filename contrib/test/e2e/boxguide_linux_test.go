@@ -99,6 +99,7 @@ fleet uninstall box 2>&1 | grep 'fleet workspace ls box '`)
 	if said := onLaptop("ssh desk true 2>&1 | cat"); strings.Contains(said, "interrupted") {
 		t.Errorf("the ProxyCommand is not silent: %s", said)
 	}
+	onLaptop(`ssh desk 'test -n "$LANG" && systemctl --user show-environment'`)
 	onLaptop(overviewAtTerminal)
 	onLaptop(strings.Replace(first[1], " box ", " desk --via-depot --root /home/dana ", 1))
 	onLaptop("echo get fix/long-job | sftp -b - desk; echo new | ssh desk 'cat >fix/new'")
