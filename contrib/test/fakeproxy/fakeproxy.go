@@ -21,7 +21,7 @@ import (
 	"time"
 )
 
-// Password is the password of the user dana.
+// Password is the initial password of the user dana.
 const Password = "proxy-s3cret"
 
 // Proxy is a running proxy. It is safe for concurrent use.
@@ -30,9 +30,10 @@ type Proxy struct {
 	URL     string // the URL with both
 	RootPEM string // the certificate of an https:// proxy
 
-	ip   string
-	mu   sync.Mutex
-	seen strings.Builder
+	ip       string
+	mu       sync.Mutex
+	seen     strings.Builder
+	password string
 }
 
 // Start runs a proxy at an IP address until the test ends. scheme is http or https. Every tunnel
@@ -43,7 +44,7 @@ func Start(t testing.TB, scheme, ip string) *Proxy {
 	if err != nil {
 		t.Fatal(err)
 	}
-	p := &Proxy{ip: ip, Address: scheme + "://" + l.Addr().String(), URL: scheme + "://dana:" + Password + "@" + l.Addr().String()}
+	p := &Proxy{ip: ip, password: Password, Address: scheme + "://" + l.Addr().String(), URL: scheme + "://dana:" + Password + "@" + l.Addr().String()}
 	s := &httptest.Server{Listener: l, Config: &http.Server{Handler: http.HandlerFunc(p.tunnel), ErrorLog: log.New(io.Discard, "", 0)}}
 	t.Cleanup(s.Close)
 	if scheme == "http" {
@@ -67,6 +68,14 @@ func Start(t testing.TB, scheme, ip string) *Proxy {
 	return p
 }
 
+// ChangePassword returns the URL with the new password. As with Squid, open tunnels stay open.
+func (p *Proxy) ChangePassword(password string) string {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.password = password
+	return strings.Replace(p.URL, Password, password, 1)
+}
+
 // Seen returns the text of all requests so far.
 func (p *Proxy) Seen() string {
 	p.mu.Lock()
@@ -78,8 +87,9 @@ func (p *Proxy) tunnel(w http.ResponseWriter, r *http.Request) {
 	text, _ := httputil.DumpRequest(r, false)
 	p.mu.Lock()
 	p.seen.Write(text)
+	password := p.password
 	p.mu.Unlock()
-	if r.Header.Get("Proxy-Authorization") != "Basic "+base64.StdEncoding.EncodeToString([]byte("dana:"+Password)) {
+	if r.Header.Get("Proxy-Authorization") != "Basic "+base64.StdEncoding.EncodeToString([]byte("dana:"+password)) {
 		w.WriteHeader(http.StatusProxyAuthRequired)
 		return
 	}

@@ -166,6 +166,18 @@ func (l *Lab) RefusePorts(ctx context.Context, h *Host, ports ...int) error {
 	return l.nft(ctx, rules...)
 }
 
+// NarrowPath makes the router silently drop packets above an MTU between the host and the plane's address. SSH is not affected.
+func (l *Lab) NarrowPath(ctx context.Context, h *Host, mtu int) error {
+	return l.in(ctx, "router", fmt.Sprintf(`
+nft 'add chain ip lab output { type filter hook output priority filter; }; add rule ip lab output ip protocol icmp drop'
+for to in %[1]s %[2]s; do
+	ip route add $to dev "$(ip -o route get $to | cut -d' ' -f3)" mtu lock %[3]d table 100
+done
+ip rule add from %[1]s to %[2]s table 100
+ip rule add from %[2]s to %[1]s table 100
+`, h.Addr(), l.PlaneAddr(), mtu))
+}
+
 // ResetForgotten changes how the router treats SSH connections to the host that it has forgotten (see
 // FlushConntrack). When the host next sends on such a connection, the router resets it. By default, the router drops
 // the packets.
