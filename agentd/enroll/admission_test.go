@@ -9,16 +9,18 @@ import (
 
 	"fleet.example/fleet/agentd/credential"
 	"fleet.example/fleet/agentd/plane"
+	"fleet.example/fleet/contrib/test/fakeplane"
 	"fleet.example/fleet/core/client/proxy"
 	"fleet.example/fleet/core/protocol/join"
 	"fleet.example/fleet/core/secret"
 )
 
 func TestUnreachablePlaneGetsHintWhileJoinRetries(t *testing.T) {
+	genuine, _ := fakeplane.Start(t)
 	portal := httptest.NewServer(nil) // speaks no TLS
 	defer portal.Close()
 
-	client, err := plane.New(credential.Plane{URL: "https://" + portal.Listener.Addr().String()}, nil, proxy.Setting{})
+	client, err := plane.New(credential.Plane{URL: "https://" + portal.Listener.Addr().String(), RootsPEM: genuine.Roots}, nil, proxy.Setting{})
 	if err != nil {
 		t.Fatal(err)
 	}
