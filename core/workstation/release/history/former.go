@@ -29,7 +29,9 @@ func (r *Release) FormerVersion(m *Machine) wire.ReleaseMark {
 	}
 
 	stillSelects := func(v *Revision) bool { return v.Mark().Number == former.Number && v.Selects(m) }
-	if r.Revision(former.Number) != nil && Find(r.Revisions, stillSelects) == nil {
+	known := r.Revision(former.Number)
+	isComplete := known != nil && !r.HasLossAfter(known) // a restore may have lost the promotion that selected the device
+	if isComplete && Find(r.Revisions, stillSelects) == nil {
 		return wire.ReleaseMark{}
 	}
 	return former

@@ -188,7 +188,7 @@ func (r *Release) Lacking(v *Revision, machines []*Machine) []*Machine {
 		if knowsTarget && target.Mark().Number > v.Mark().Number {
 			return false
 		}
-		return m.LacksVersion(v)
+		return m.LacksVersion(v) && r.FormerVersion(m).Number <= v.Mark().Number
 	})
 }
 

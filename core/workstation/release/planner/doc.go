@@ -36,6 +36,7 @@
 //	no version selects the machine                             forget the release      NotSelected
 //	it lacks the latest good version that selects it           that version            Behind
 //	it replaces a frozen machine, and has no version           the frozen version      Behind
+//	it has a new ID, and is frozen or its update is delayed    its former version      Behind
 //	the command has --again, or --failed after a repair        its version once more   Asked
 //	it lacks a replaced entry, or has a new name or label      its version once more   ReplacedEntry
 //	its check has stopped, or is about to                      the check               CheckStopped, OtherAuthor

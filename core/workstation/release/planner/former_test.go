@@ -34,3 +34,10 @@ func TestReadmittedDeviceIsNotDowngraded(t *testing.T) { // R53
 		"another customer's ring": {"label a ring- site=y; sync", "a v1 other"},
 	}.check(t, "publish v1 --each=site=x:key,site=y:other; install; label a ring=beta; publish v2 ring=beta; install; readmit a; ")
 }
+
+func TestRestoreWithPromotionDowngradesNoReadmittedDevice(t *testing.T) { // R53
+	stories{
+		"its promotion is lost":          {"promote v2; install; readmit a; set 3 lost; sync", "a release_older"},
+		"an earlier version is promoted": {"publish v3 a; install; readmit a; set 3 lost; promote v2", "c v2 key"},
+	}.check(t, "publish v1 --each=site=x:key; install; publish v2 b; install; ")
+}
