@@ -7,10 +7,13 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"os"
+	"os/signal"
 	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"testing"
 	"unicode/utf8"
 
@@ -40,6 +43,7 @@ type use struct {
 	table    func([]Done) error
 	stdout   io.Writer          // standard output of the command; nil for a buffer
 	cancel   context.CancelFunc // cancels the command; set when the command runs
+	notify   func(chan<- os.Signal, ...os.Signal) (stop func())
 }
 
 func (u *use) run(t *testing.T, line string) (out, errOut string, exit int) {
@@ -57,6 +61,7 @@ func (u *use) run(t *testing.T, line string) (out, errOut string, exit int) {
 		})}}}
 	var o, e bytes.Buffer
 	std := command.IO{Stdin: strings.NewReader(""), Stdout: &o, Stderr: &e, Getenv: func(string) string { return "" }}
+	std.Notify = u.notify
 	if u.stdout != nil {
 		std.Stdout = u.stdout
 	}
@@ -183,6 +188,36 @@ func TestMaxFailedStopsWaiting(t *testing.T) {
 	}}
 	if _, errOut, exit := u.run(t, "--all --max-failed 1"); exit != fault.Partial || !strings.HasSuffix(errOut, "0 ok, 1 failed, 39 not begun\n") {
 		t.Errorf("exit %d: %s", exit, errOut)
+	}
+}
+
+func TestHangupStartsNoFurtherMachine(t *testing.T) { // R42
+	if signal.Ignored(syscall.SIGHUP) {
+		t.Skip("SIGHUP is ignored, as under nohup")
+	}
+
+	var listeners []chan<- os.Signal
+	u := &use{spec: Spec{Streams: true, Ends: true}, machines: machines(3)}
+	u.notify = func(c chan<- os.Signal, signals ...os.Signal) func() {
+		if slices.Contains(signals, os.Signal(syscall.SIGHUP)) {
+			listeners = append(listeners, c)
+		}
+		return func() {}
+	}
+
+	var started []string
+	u.do = func(_ context.Context, o *One) (Outcome, error) {
+		started = append(started, o.Name)
+		for _, c := range listeners {
+			c <- syscall.SIGHUP
+		}
+		listeners = nil
+		return Outcome{}, nil
+	}
+
+	_, errOut, exit := u.run(t, "--all --parallel 1")
+	if exit == 0 || len(started) != 1 {
+		t.Errorf("got exit %d after starting %v, want a failure after one machine: %s", exit, started, errOut)
 	}
 }
 
