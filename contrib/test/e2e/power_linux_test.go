@@ -10,6 +10,8 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"strings"
+	"syscall"
 	"testing"
 
 	"fleet.example/fleet/contrib/test/lab"
@@ -39,6 +41,57 @@ func TestPowerCutLosesNothingThatWasReported(t *testing.T) { // R6
 			p.afterUninstall()
 		})
 	}
+}
+
+func TestPlaneAndDepotSurvivePowerCut(t *testing.T) { // R39, R55
+	t.Parallel()
+	lab.NeedPowerCuts(t)
+	w := newWorld(t)
+	w.install(w.host(lab.HostSpec{}), "dana", "box")
+	w.must("fleet", "run", "box", "--", "true")
+	w.must("fleet", "host", "unlink", "box") // output can now come only from the depot
+
+	// On a shared disk, one program's flush could hide that the other has none.
+	w.stopPlane()
+	disks := []lab.Disk{w.moveToDisk("plane"), w.moveToDisk("depot")}
+	w.startPlane()
+	use, killDepot := w.startDepot()
+	w.must("fleet", use...)
+	w.must("fleet", "run", "box", "--id", "before", "--", "echo", "kept")
+	w.must("fleet", "rename", "box", "kiosk")
+
+	w.endPlane(syscall.SIGKILL)
+	killDepot()
+	for _, disk := range disks {
+		if err := disk.PowerCut(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+	}
+	w.startPlane()
+	w.startDepot()
+
+	w.show("kiosk")
+	if out := w.must("fleet", "order", "output", "before"); out != "kept\n" {
+		t.Errorf("got the output %q, want %q", out, "kept\n")
+	}
+
+	w.awaitCheck("kiosk")
+	if r := w.run("fleet"); !strings.Contains(r.out, "1 machine") || strings.Contains(r.out+r.err, "recover-rollback") {
+		t.Errorf("got %s, want an overview without a rollback", r)
+	}
+}
+
+// moveToDisk gives a data directory a disk of its own.
+func (w *world) moveToDisk(name string) lab.Disk {
+	w.t.Helper()
+	disk, err := w.lab.Disk(w.t.Context(), name)
+	if err != nil {
+		w.t.Fatal(err)
+	}
+
+	const script = `mkdir -p -m 700 "$1"; mv "$1" "$2"; ln -s "$2" "$1"; sync -f "$2"`
+	w.sys("sh", "-ec", script, "sh", filepath.Join(w.dir, name), filepath.Join(disk.Dir(), "data"))
+	return disk
 }
 
 // outages cuts the power of one host, again and again.

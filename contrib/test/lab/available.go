@@ -30,7 +30,12 @@ func Need(t TB) {
 	if !tier.Integration {
 		t.Skipf(tier.Reason)
 	}
-	err := Available()
+	skipOrFail(t, Available())
+}
+
+// skipOrFail ends the test if err names something that the lab is missing.
+func skipOrFail(t TB, err error) {
+	t.Helper()
 	switch {
 	case err == nil:
 	case os.Getenv(RequiredEnv) == "required":

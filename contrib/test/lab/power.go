@@ -43,13 +43,13 @@ const (
 	noLogFlush   = 2
 )
 
-// NeedPowerCuts is like Need, for a test whose hosts have a Layout. It skips the test if this machine has no loop
-// devices or no ext4, also if the lab is required.
+// NeedPowerCuts is like Need, for a test whose hosts have a Layout, or that uses a Disk. These also need loop devices
+// and ext4.
 func NeedPowerCuts(t TB) {
 	t.Helper()
 	Need(t)
 	if err := canMountImages(); err != nil {
-		t.Skipf("the lab cannot cut the power without loop devices and ext4: %v", err)
+		skipOrFail(t, fmt.Errorf("power cuts need loop devices and ext4: %w", err))
 	}
 }
 
@@ -70,6 +70,27 @@ type image struct {
 	mount string
 	root  string   // the host's root
 	dirs  []string // relative to both mount and root
+}
+
+// Disk is an ext4 file system for a program that runs outside the hosts, such as the plane.
+type Disk struct{ image image }
+
+// Disk creates an empty disk, which lasts as long as the lab.
+func (l *Lab) Disk(ctx context.Context, name string) (Disk, error) {
+	mount := filepath.Join(l.dir, name+".disk")
+	m := image{file: mount + ".ext4", mount: mount}
+	return Disk{m}, m.create(ctx)
+}
+
+// Dir returns the mount point.
+func (d Disk) Dir() string { return d.image.mount }
+
+// PowerCut drops everything that was not flushed, and mounts the disk again. Kill the programs that use it first.
+func (d Disk) PowerCut(ctx context.Context) error {
+	if err := d.image.shutDown(); err != nil {
+		return fmt.Errorf("cannot cut the power of %s: %w", d.Dir(), err)
+	}
+	return d.image.reattach(ctx)
 }
 
 // makeImages moves the directories of the host's Layout to new images.
@@ -102,6 +123,9 @@ func (h *Host) makeImages(ctx context.Context) error {
 func (m image) create(ctx context.Context) error {
 	content := m.mount + ".content"
 	defer os.RemoveAll(content)
+	if err := os.Mkdir(content, 0o755); err != nil {
+		return err
+	}
 	for _, dir := range m.dirs {
 		from := filepath.Join(m.root, dir)
 		to := filepath.Join(content, dir)

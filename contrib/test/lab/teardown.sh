@@ -50,7 +50,7 @@ for root in "$dir"/h*/merged; do
 	lock=$(stat -c 'inode-%d:%i' "$root" 2>/dev/null) && rm -f "/run/systemd/nspawn/locks/$lock"
 done
 
-for mount in "$dir"/h* "$dir"/ns/*; do
+for mount in "$dir"/h* "$dir"/*.disk "$dir"/ns/*; do
 	[ -e "$mount" ] || continue
 	tries=0
 	while mounted "$mount"; do
