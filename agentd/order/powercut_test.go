@@ -1,0 +1,23 @@
+package order
+
+import (
+	"path/filepath"
+	"testing"
+
+	"fleet.example/fleet/contrib/test/flushtest"
+)
+
+func TestJournalIsFlushed(t *testing.T) { // R38
+	flushtest.Run(t, func(disk *flushtest.Disk) {
+		path := filepath.Join(disk.Watch(t.TempDir()), "journal")
+		if err := Disk(path).Create([]byte("first")); err != nil {
+			t.Fatal(err)
+		}
+		disk.Require(path)
+
+		if err := Disk(path).Replace([]byte("second")); err != nil {
+			t.Fatal(err)
+		}
+		disk.Require(path)
+	})
+}

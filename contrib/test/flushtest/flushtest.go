@@ -1,0 +1,63 @@
+// Package flushtest tells a test what a power cut would lose. It needs no privileges, and no hooks in the code under test.
+//
+// It assumes the least that a file system promises. A file keeps the content that it had at its last fsync, and a
+// directory keeps the entries that it had at its last fsync. sync and syncfs flush everything. Unlike on ext4, flushing
+// one file never saves another.
+//
+// The kernel reports the flushes, so those of libraries, child processes and shell scripts count too.
+package flushtest
+
+import (
+	"bytes"
+	"errors"
+	"os"
+	"os/exec"
+	"regexp"
+	"strings"
+	"testing"
+)
+
+// childEnv is set in the process that runs the test's body.
+const childEnv = "FLEET_FLUSHTEST"
+
+// Run calls body() in a new process, because a process cannot stop intercepting its flushes. That process starts the
+// test again, so call Run first, and outside a synctest bubble. Run skips the test on systems other than Linux 5.7 or later.
+func Run(t *testing.T, body func(disk *Disk)) {
+	t.Helper()
+	if os.Getenv(childEnv) == "" {
+		runInChild(t)
+		return
+	}
+
+	disk := &Disk{t: t, flushed: map[fileID]state{}, pinned: map[fileID]bool{}}
+	err := intercept(disk)
+	switch {
+	case errors.Is(err, errors.ErrUnsupported) && os.Getenv("FLEET_LAB") != "required":
+		t.Skip(err)
+	case err != nil:
+		t.Fatal(err)
+	}
+
+	body(disk)
+}
+
+func runInChild(t *testing.T) {
+	t.Helper()
+	program, err := os.Executable()
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	pattern := "^" + strings.ReplaceAll(regexp.QuoteMeta(t.Name()), "/", "$/^") + "$"
+	child := exec.CommandContext(t.Context(), program, "-test.run="+pattern, "-test.v", "-test.timeout=5m")
+	child.Env = append(os.Environ(), childEnv+"=1", "GORACE=atexit_sleep_ms=0")
+	out, err := child.CombinedOutput()
+
+	switch {
+	case err == nil && bytes.Contains(out, []byte("--- PASS: "+t.Name()+" ")):
+	case err == nil && bytes.Contains(out, []byte("--- SKIP: "+t.Name()+" ")):
+		t.Skip("needs seccomp notifications (Linux 5.7) to observe flushes")
+	default:
+		t.Fatalf("the test's process did not pass: %v\n%s", err, out)
+	}
+}

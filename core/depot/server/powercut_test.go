@@ -1,0 +1,80 @@
+package server
+
+import (
+	"os"
+	"path/filepath"
+	"testing"
+	"time"
+
+	"fleet.example/fleet/contrib/test/flushtest"
+	"fleet.example/fleet/core/depot"
+	"fleet.example/fleet/core/protocol/invitation"
+	"fleet.example/fleet/core/protocol/signerfile"
+)
+
+func TestOutputIsFlushedBeforeResponse(t *testing.T) { // R39
+	flushtest.Run(t, func(disk *flushtest.Disk) {
+		f := newFixture(t)
+		disk.Watch(f.config.Data)
+		room := f.room(1 << 20)
+		o := newObject()
+		slot := filepath.Join(f.server.store.slots, filepath.Dir(o.Name()))
+
+		must(t, f.put(room, o, "one"))
+		disk.Require(slot)
+
+		o.Number++
+		must(t, f.put(room, o, "two"))
+		disk.Require(slot)
+
+		grant, err := room.Grant(o.Slot)
+		must(t, err)
+		writer := depot.NewWriter(&grant, depot.Route{})
+		defer writer.Close()
+		must(t, writer.ReplaceOutput(t.Context(), o.Slot, []byte("one two")))
+		disk.Require(slot)
+	})
+}
+
+func TestRepeatedUploadCompletesFlush(t *testing.T) { // R39
+	flushtest.Run(t, func(disk *flushtest.Disk) {
+		f := newFixture(t)
+		o := newObject()
+		slot := filepath.Join(f.server.store.slots, filepath.Dir(o.Name()))
+		must(t, os.Mkdir(slot, 0o700))
+		disk.Watch(slot)
+		must(t, os.WriteFile(filepath.Join(slot, firstOutput), nil, 0o600))
+
+		must(t, f.put(f.room(1<<20), o, "one"))
+		disk.Require(slot)
+	})
+}
+
+func TestShelfIsFlushedBeforeResponse(t *testing.T) {
+	flushtest.Run(t, func(disk *flushtest.Disk) {
+		f := newFixture(t)
+		f.stop()
+		f.config.Data = disk.Watch(t.TempDir())
+		f.start()
+		disk.Require(f.server.shelves.dir, f.server.store.slots, filepath.Join(f.config.Data, identityFile))
+
+		must(t, f.Shelf("team").Put(t.Context(), f.room(1), "version", []byte("files"), time.Time{}))
+		disk.Require(f.server.shelves.dir)
+
+		must(t, f.Shelf("team").Delete(t.Context(), f.room(1), "version"))
+		disk.Require(f.server.shelves.dir)
+	})
+}
+
+func TestSignersAreFlushed(t *testing.T) { // R46
+	flushtest.Run(t, func(disk *flushtest.Disk) {
+		f := newFixture(t)
+		disk.Watch(f.config.Data)
+
+		must(t, f.server.storeList(signerfile.TeamList{Team: "T", Number: 1}, "dana"))
+		disk.Require(f.server.teams)
+
+		must(t, f.server.storeInvited(invitation.AtDepot{ExpiresAt: time.Now().Add(time.Hour)}, f.signer.PublicKey()))
+		disk.Require(f.server.invited)
+	})
+}

@@ -1,0 +1,84 @@
+package steps
+
+import (
+	"context"
+	"errors"
+	"os"
+	"path/filepath"
+	"testing"
+
+	"fleet.example/fleet/contrib/test/flushtest"
+	"fleet.example/fleet/core/install/artifact"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/agentpath"
+	"fleet.example/fleet/core/system/hostshell"
+	"fleet.example/fleet/plugins/sdk"
+)
+
+func TestInstallStepsAreFlushed(t *testing.T) { // R6
+	flushtest.Run(t, func(disk *flushtest.Disk) {
+		inst := withTwoVersions(t, &Setup{})
+		data := disk.Watch(inst.Dirs.Data)
+		if _, err := inst.Remote.RunOK(t.Context(), false, hostshell.Script{Body: installationScript, Args: []string{data}, Input: []byte("id\n")}); err != nil {
+			t.Fatal(err)
+		}
+		disk.Require(filepath.Join(data, agentpath.InstallationFile))
+
+		agent := packedAgent(t, "agent", artifact.Plugins)
+		agent.Signature = []byte("verified on the workstation")
+		archive, err := agent.ReadArchive()
+		if err := errors.Join(err, os.WriteFile(ArchivePath(data, agent), archive, 0o600), inst.Unpack(t.Context(), agent)); err != nil {
+			t.Fatal(err)
+		}
+		disk.Require(artifact.VersionDir(data, agent.ID))
+
+		if err := inst.SetCurrent(t.Context(), agent.ID); err != nil {
+			t.Fatal(err)
+		}
+		disk.Require(data+"/current", data+"/previous")
+
+		if err := inst.setPrevious(t.Context(), "new"); err != nil {
+			t.Fatal(err)
+		}
+		disk.Require(data + "/previous")
+	})
+}
+
+// linkingManager disables a service by removing a file that only it knows. Like a real plugin, it flushes nothing.
+type linkingManager struct {
+	stoppedService
+	link string
+}
+
+func (linkingManager) Render(context.Context, sdk.Facts, sdk.Spec) (sdk.Rendered, error) {
+	return sdk.Rendered{}, nil
+}
+func (linkingManager) Start(context.Context, sdk.Host, sdk.Spec) error     { return nil }
+func (linkingManager) Reload(context.Context, sdk.Host, sdk.Spec) error    { return nil }
+func (m linkingManager) Disable(context.Context, sdk.Host, sdk.Spec) error { return os.Remove(m.link) }
+
+func TestUninstallIsFlushed(t *testing.T) { // R6
+	flushtest.Run(t, func(disk *flushtest.Disk) {
+		home := t.TempDir()
+		dirs := agentpath.Dirs{Data: home + "/fleet-agent/default"}
+		if err := errors.Join(os.MkdirAll(dirs.Data, 0o700), os.WriteFile(home+"/enabled", nil, 0o600)); err != nil {
+			t.Fatal(err)
+		}
+
+		inst := (&Setup{}).NewInstallation(localConnection{}, &hostshell.Facts{}, agentpath.User, dirs)
+		inst.Remote.Phase = sdk.PhaseChange
+		inst.Record = &wire.ServiceRecord{}
+		inst.Manager = linkingManager{link: home + "/enabled"}
+		disk.Watch(home)
+
+		if _, _, err := inst.Unregister(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		disk.Require(home)
+
+		if _, _, err := inst.RemoveFiles(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		disk.Require(home)
+	})
+}
