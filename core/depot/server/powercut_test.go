@@ -1,6 +1,7 @@
 package server
 
 import (
+	"errors"
 	"os"
 	"path/filepath"
 	"testing"
@@ -10,6 +11,7 @@ import (
 	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/protocol/invitation"
 	"fleet.example/fleet/core/protocol/signerfile"
+	"fleet.example/fleet/core/system/durable"
 )
 
 func TestOutputIsFlushedBeforeResponse(t *testing.T) { // R39
@@ -76,5 +78,27 @@ func TestSignersAreFlushed(t *testing.T) { // R46
 
 		must(t, f.server.storeInvited(invitation.AtDepot{ExpiresAt: time.Now().Add(time.Hour)}, f.signer.PublicKey()))
 		disk.Require(f.server.invited)
+	})
+}
+
+func TestWholeOutputIsFlushedBeforeItsPartsAreRemoved(t *testing.T) { // R39
+	flushtest.Run(t, func(disk *flushtest.Disk) {
+		f := newFixture(t)
+		disk.Watch(f.config.Data)
+		room := f.room(1 << 20)
+		first := newObject()
+		must(t, f.put(room, first, "one"))
+		must(t, f.put(room, depot.Object{Slot: first.Slot, Stream: depot.Output, Number: 1}, "two"))
+
+		s := f.server.store
+		upload := filepath.Join(f.config.Data, "upload")
+		must(t, durable.WriteFile(upload, []byte("one two"), 0o600))
+
+		// With a file in place of this directory, the replacement stops where it would move the parts.
+		must(t, errors.Join(os.Remove(s.retired.dir), os.WriteFile(s.retired.dir, nil, 0o600)))
+		if s.replaceOutput(filepath.Dir(first.Name()), upload, depot.Cost(7), time.Now()) == nil {
+			t.Fatal("got no error, want an interrupted replacement")
+		}
+		disk.Require(filepath.Join(s.slots, first.Name()))
 	})
 }

@@ -9,6 +9,7 @@ import (
 
 	"fleet.example/fleet/contrib/test/flushtest"
 	"fleet.example/fleet/core/install/artifact"
+	"fleet.example/fleet/core/install/osservice"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/system/agentpath"
 	"fleet.example/fleet/core/system/hostshell"
@@ -44,7 +45,7 @@ func TestInstallStepsAreFlushed(t *testing.T) { // R6
 	})
 }
 
-// linkingManager disables a service by removing a file that only it knows. Like a real plugin, it flushes nothing.
+// linkingManager enables a service with a link that only it knows. Like a real plugin, it flushes nothing.
 type linkingManager struct {
 	stoppedService
 	link string
@@ -53,8 +54,17 @@ type linkingManager struct {
 func (linkingManager) Render(context.Context, sdk.Facts, sdk.Spec) (sdk.Rendered, error) {
 	return sdk.Rendered{}, nil
 }
-func (linkingManager) Start(context.Context, sdk.Host, sdk.Spec) error     { return nil }
-func (linkingManager) Reload(context.Context, sdk.Host, sdk.Spec) error    { return nil }
+
+func (linkingManager) Status(context.Context, sdk.Host, sdk.Spec) (sdk.Status, error) {
+	return sdk.Status{State: sdk.StateRunning}, nil
+}
+
+func (linkingManager) Start(context.Context, sdk.Host, sdk.Spec) error   { return nil }
+func (linkingManager) Reload(context.Context, sdk.Host, sdk.Spec) error  { return nil }
+func (linkingManager) Restart(context.Context, sdk.Host, sdk.Spec) error { return nil }
+func (m linkingManager) Enable(context.Context, sdk.Host, sdk.Spec) error {
+	return os.Symlink("unit", m.link)
+}
 func (m linkingManager) Disable(context.Context, sdk.Host, sdk.Spec) error { return os.Remove(m.link) }
 
 func TestUninstallIsFlushed(t *testing.T) { // R6
@@ -80,5 +90,20 @@ func TestUninstallIsFlushed(t *testing.T) { // R6
 			t.Fatal(err)
 		}
 		disk.Require(home)
+	})
+}
+
+func TestChangedServiceIsFlushed(t *testing.T) { // R6
+	flushtest.Run(t, func(disk *flushtest.Disk) {
+		inst := withTwoVersions(t, &Setup{})
+		inst.Remote.Phase = sdk.PhaseChange
+		link := filepath.Join(disk.Watch(inst.Dirs.Data), "enabled")
+		service := &osservice.Service{Manager: linkingManager{link: link}, Host: inst.Remote}
+
+		change := &serviceChange{inst: inst}
+		if err := change.activate(t.Context(), service, layout{}); err != nil {
+			t.Fatal(err)
+		}
+		disk.Require(link)
 	})
 }

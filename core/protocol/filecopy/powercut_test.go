@@ -2,10 +2,12 @@ package filecopy
 
 import (
 	"errors"
+	"os"
 	"path/filepath"
 	"testing"
 
 	"fleet.example/fleet/contrib/test/flushtest"
+	"fleet.example/fleet/core/system/durable"
 )
 
 func TestCopyIsFlushed(t *testing.T) {
@@ -21,6 +23,29 @@ func TestCopyIsFlushed(t *testing.T) {
 					t.Fatal(err)
 				}
 				disk.Require(to)
+			})
+		})
+	}
+}
+
+func TestInterruptedCopyHasFlushedReplacedFiles(t *testing.T) {
+	for name, inPlace := range map[string]bool{"renamed": false, "in place": true} {
+		t.Run(name, func(t *testing.T) {
+			flushtest.Run(t, func(disk *flushtest.Disk) {
+				dir := t.TempDir()
+				write(t, dir+"/file", "old", 0o600)
+				disk.Watch(dir)
+
+				_, _, err := frames{}.small(0, "", "new").received(t, dir+"/file", "file", ReceiveOptions{InPlace: inPlace})
+				if content, _ := os.ReadFile(dir + "/file"); err == nil || string(content) != "new" {
+					t.Fatalf("got %q and error %v, want the new content and an interrupted copy", content, err)
+				}
+
+				// The kernel may write the directory at any time.
+				if err := durable.SyncDir(dir); err != nil {
+					t.Fatal(err)
+				}
+				disk.Require(dir + "/file")
 			})
 		})
 	}
