@@ -1,9 +1,12 @@
 package credential
 
 import (
+	"errors"
 	"testing"
+	"time"
 
 	"fleet.example/fleet/contrib/test/flushtest"
+	"fleet.example/fleet/core/secret"
 )
 
 func TestCredentialIsFlushed(t *testing.T) { // R20, R21, R26
@@ -14,4 +17,51 @@ func TestCredentialIsFlushed(t *testing.T) { // R20, R21, R26
 		}
 		disk.Require(dir + "/credential")
 	})
+}
+
+func TestEachStepFlushesTheDirectory(t *testing.T) { // R21, R26
+	doc := testDoc()
+	staged := &Credential{Machine: doc.Machine, Generation: 2, Secret: secret.New("fm_")}
+	for _, c := range []struct {
+		name string
+		step func(s *Store) error
+	}{
+		{"load what a killed process wrote", func(s *Store) error {
+			err := s.fs.Write(NextFile, encode(staged))
+			s.Reload()
+			return err
+		}},
+		{"promote", func(s *Store) error {
+			err := Replace(s.fs, NextFile, encode(staged))
+			s.Reload()
+			return errors.Join(err, s.promote(s.loaded, s.damaged))
+		}},
+		{"keep a copy", func(s *Store) error { return s.copyCurrent(lasting, s.loaded[current], s.damaged) }},
+		{"move aside", func(s *Store) error { return s.moveAside(s.loaded, s.damaged) }},
+		{"return after a deletion", (*Store).MarkReturned},
+		{"install after a deletion", func(s *Store) error {
+			markErr := s.MarkRevoked(time.Now())
+			_, err := s.Install(doc, false)
+			return errors.Join(markErr, err)
+		}},
+		{"keep a gate token", func(s *Store) error {
+			s.gates.next = gateOf(2)
+			s.gates.nextAccepted = true
+			return s.keepGate()
+		}},
+		{"drop a gate token", (*Store).dropNext},
+		{"drop a URL", (*Store).unstage},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			d := newDisk()
+			s := Open(d)
+			if _, err := s.Install(doc, false); err != nil {
+				t.Fatal(err)
+			}
+
+			if err := c.step(s); err != nil || len(d.ops) > 0 {
+				t.Errorf("got error %v and %d unflushed changes, want neither", err, len(d.ops))
+			}
+		})
+	}
 }
