@@ -159,18 +159,12 @@ func runHidden(cmd *exec.Cmd, stderr *limited) error {
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true, Setctty: true}
 	cmd.Cancel = func() error { return killGroup(cmd) }
 
-	var usedTerminal atomic.Bool
-	go func() { // this goroutine ends when the terminal is closed
-		n, _ := master.Read(make([]byte, 1))
-		usedTerminal.Store(n > 0)
-		io.Copy(io.Discard, master)
-	}()
+	screen := &limited{left: maxAnswer}
+	go io.Copy(screen, master) // this goroutine ends when the terminal is closed
 
 	killed := false
 	err = watch(cmd, func(running time.Duration) {
-		text := programOutput(stderr.String())
-		asks := usedTerminal.Load() || looksLikeQuestion(text) || (text != "" && running >= askTimeout)
-		if asks && running >= stallTime {
+		if waitsForUser(screen.String(), programOutput(stderr.String()), running) {
 			killed = true
 			killGroup(cmd)
 		}
@@ -179,6 +173,16 @@ func runHidden(cmd *exec.Cmd, stderr *limited) error {
 		return errAsks
 	}
 	return err
+}
+
+// waitsForUser judges a program by what it wrote to its hidden terminal and to standard error. Killing a program that
+// only reports progress could leave its locks behind, so all but a prompt at the terminal gets as long as in a script.
+func waitsForUser(screen, stderr string, running time.Duration) bool {
+	screen = strings.TrimRight(screen, " ")
+	if strings.HasSuffix(screen, ":") || strings.HasSuffix(screen, "?") {
+		return running >= stallTime
+	}
+	return running >= askTimeout && (screen != "" || stderr != "")
 }
 
 // watch runs cmd, and calls look regularly until it ends.

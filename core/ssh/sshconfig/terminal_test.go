@@ -54,14 +54,32 @@ func TestMatchExecOfManyHostsAtTerminal(t *testing.T) {
 }
 
 func TestQuestionAtHiddenTerminalIsNoticed(t *testing.T) {
-	for _, tt := range []struct{ name, script string }{
-		{"prompt at terminal", "echo Code >/dev/tty; read code </dev/tty"},
-		{"prompt on stderr", "printf 'Code: ' >&2; read code </dev/tty"},
+	q := query{program: "/bin/sh", args: []string{"-c", "printf 'Code: ' >/dev/tty; read code </dev/tty"}}
+	if _, _, err := q.run(t.Context(), time.Minute, runHidden); !errors.Is(err, errAsks) {
+		t.Errorf("got %v, want %v", err, errAsks)
+	}
+}
+
+func TestHiddenProgramThatReportsProgressCanFinish(t *testing.T) {
+	const inTime = askTimeout - time.Second
+	for _, tt := range []struct {
+		name, screen, stderr string
+		running              time.Duration
+		want                 bool
+	}{
+		{"notice at terminal", "renewing\r\n", "", inTime, false},
+		{"progress bar", "[##  ]", "", inTime, false},
+		{"mentions a URL", "", "signing at https://vault.invalid\n", inTime, false},
+		{"unfinished line", "", "renewing: ", inTime, false},
+		{"silent", "", "", 2 * askTimeout, false},
+		{"prompt at terminal", "Code: ", "", stallTime, true},
+		{"unusual prompt at terminal", "Code\r\n", "", askTimeout, true},
+		{"prompt on stderr", "", "Code: ", askTimeout, true},
+		{"login URL", "", "visit https://login.invalid\n", askTimeout, true},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			q := query{program: "/bin/sh", args: []string{"-c", tt.script}}
-			if _, _, err := q.run(t.Context(), time.Minute, runHidden); !errors.Is(err, errAsks) {
-				t.Errorf("got %v, want %v", err, errAsks)
+			if got := waitsForUser(tt.screen, tt.stderr, tt.running); got != tt.want {
+				t.Errorf("got %v, want %v", got, tt.want)
 			}
 		})
 	}
