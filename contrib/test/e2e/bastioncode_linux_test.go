@@ -20,6 +20,7 @@ import (
 type codeBastion struct {
 	port         int
 	wrongAnswers atomic.Int32
+	mayAsk       chan struct{} // each login waits for a value
 }
 
 func (w *world) codeBastion(target string) *codeBastion {
@@ -34,7 +35,7 @@ func (w *world) codeBastion(target string) *codeBastion {
 		w.t.Fatal(err)
 	}
 
-	b := &codeBastion{port: l.Addr().(*net.TCPAddr).Port}
+	b := &codeBastion{port: l.Addr().(*net.TCPAddr).Port, mayAsk: make(chan struct{}, 1)}
 	config := &ssh.ServerConfig{KeyboardInteractiveCallback: b.askCode}
 	config.AddHostKey(key)
 	var wg sync.WaitGroup
@@ -42,7 +43,11 @@ func (w *world) codeBastion(target string) *codeBastion {
 	wg.Go(func() {
 		for conn, err := l.Accept(); err == nil; conn, err = l.Accept() {
 			context.AfterFunc(w.t.Context(), func() { conn.Close() })
-			wg.Go(func() { forwardAfterLogin(conn, config, target) })
+			select {
+			case <-b.mayAsk:
+				wg.Go(func() { forwardAfterLogin(conn, config, target) })
+			case <-w.t.Context().Done():
+			}
 		}
 	})
 	return b
@@ -109,6 +114,10 @@ Host box
 		{"wrong code", exec, "wrong\n", "rejected", 1},
 	} {
 		at := w.atTerminal(append([]string{"--no-mux"}, step.args...)...)
+		io.WriteString(at.keys, "typed ahead\n")
+		w.screen(&at.screen, "typed ahead")
+		bastion.mayAsk <- struct{}{}
+
 		w.screen(&at.screen, "Code: ")
 		io.WriteString(at.keys, step.keys)
 		w.screen(&at.screen, step.want)
@@ -118,6 +127,7 @@ Host box
 		}
 	}
 
+	close(bastion.mayAsk)
 	script := w.run("fleet", exec...)
 	if got := bastion.wrongAnswers.Load(); got != 0 || !strings.Contains(script.err, "ControlMaster auto") {
 		t.Errorf("script: got %d wrong answers, want none and the recipe: %s", got, script)

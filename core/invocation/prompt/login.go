@@ -24,6 +24,8 @@ func (p Prompter) AskLogin(ctx context.Context, q askpass.Question) (askpass.Ans
 	if !p.CanAskLogin() {
 		return nil, askpass.ErrNobody
 	}
+
+	p.ignoreTypeahead = true // as in ssh: a stray Enter or the next command would count as a failed login
 	return p.askUser(ctx, "proxy command: "+printable.Text(q.Prompt), q.IsAboutHostKey())
 }
 

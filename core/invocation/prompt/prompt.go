@@ -33,6 +33,8 @@ type Prompter struct {
 	Call *command.Call
 	// Screen is locked while a question is at the terminal.
 	Screen sync.Locker
+
+	ignoreTypeahead bool
 }
 
 // Confirm implements sudo.Person. An askpass program must print yes, so one that only prints the password confirms nothing.
@@ -111,6 +113,9 @@ func (p Prompter) askTerminal(ctx context.Context, tty *os.File, screen io.Write
 	defer term.Restore(int(tty.Fd()), state) // after Ctrl-C, the terminal needs its echo back
 	if err := setLineMode(int(tty.Fd()), echo); err != nil {
 		return nil, err
+	}
+	if p.ignoreTypeahead {
+		discardInput(int(tty.Fd()))
 	}
 	// End the prompt with a newline, because the progress counter of a command on many machines overwrites the last
 	// line.
