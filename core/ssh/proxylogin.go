@@ -119,6 +119,8 @@ func (l *proxyLogin) answer(ctx context.Context, q askpass.Question) (answer ask
 
 	answer, err = l.askUser(ctx, q)
 	switch {
+	case errors.Is(err, askpass.ErrNobody) && q.InvitesEmptyAnswer():
+		answer = askpass.Answer{}
 	case errors.Is(err, askpass.ErrNobody):
 		return nil, l.fail(q, "but fleet cannot prompt here; no answer was sent")
 	case err != nil:

@@ -30,6 +30,31 @@ func TestProxyCommandsOfOneBastion(t *testing.T) {
 	}
 }
 
+func TestScriptPressesEnterOnlyOnRequest(t *testing.T) { // R32
+	for _, tt := range []struct {
+		name, prompt string
+		want         bool
+	}{
+		{"notice", "(dana@gate) Press Enter to continue: ", true},
+		{"second sentence", "Approve the request. Hit <Return> when done", true},
+		{"code or push", "Enter a code, or press ENTER for a push: ", true},
+		{"blank", "Code (leave blank for a push): ", true},
+		{"code", "(dana@gate) Enter code: ", false},
+		{"code and Enter", "Type your code and press Enter to continue: ", false},
+		{"password", "dana@gate's password: ", false},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			login, q := &proxyLogin{route: &Route{}}, askpass.Question{Prompt: tt.prompt}
+			if _, err := login.answer(t.Context(), q); (err == nil) != tt.want {
+				t.Errorf("got error %v, want answered = %v", err, tt.want)
+			}
+			if _, err := login.answer(t.Context(), q); err == nil {
+				t.Error("the repeated question was answered")
+			}
+		})
+	}
+}
+
 func TestSecondProxyLoginWaitsForOutcomeOfFirst(t *testing.T) { // R32
 	code := askpass.Question{Prompt: "(dana@gate) Code: "}
 	for _, tt := range []struct {

@@ -2,7 +2,7 @@
 //
 // A proxy command has no terminal. If ssh cannot ask for a server's password or code, it sends an empty one, which
 // counts toward locking the account. It does the same if its askpass program fails. fleet-host therefore acts as that
-// program (see Main), and keeps this invariant: after a server's question, ssh either gets the user's answer or is
+// program (see Main), and keeps this invariant: after a server's question, ssh either gets a deliberate answer or is
 // killed while it waits. That also holds if the command or the mux has exited.
 //
 // A question travels over a private UNIX socket to the process that dials. If that is the mux, it travels on to the
@@ -20,6 +20,7 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -53,6 +54,15 @@ func (q Question) IsAboutHostKey() bool {
 // IsFromServer reports whether ssh would send the answer to a server. That is assumed for any unknown prompt.
 func (q Question) IsFromServer() bool {
 	return !q.IsAboutHostKey() && !q.startsWith("Enter passphrase for ", "Bad passphrase, ", "Enter PIN for ")
+}
+
+// emptyInvitation matches "press Enter" or "leave blank" as an instruction of its own, but not in "type your code and
+// press Enter".
+const emptyInvitation = `(?i)(^|[.(\n]|^\(\S+\)|\bor)\s*(please |just )?((press|hit)\W+(enter|return)|leave (it )?(blank|empty))\b`
+
+// InvitesEmptyAnswer reports whether the prompt says that Enter is enough, as before a push notification.
+func (q Question) InvitesEmptyAnswer() bool {
+	return regexp.MustCompile(emptyInvitation).MatchString(q.Prompt)
 }
 
 func (q Question) startsWith(prefixes ...string) bool {
