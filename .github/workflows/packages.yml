@@ -5,7 +5,10 @@ on:
 permissions:
   contents: read
 jobs:
+  check:
+    uses: ./.github/workflows/check.yml
   packages:
+    needs: check
     strategy:
       matrix:
         os: [ubuntu-24.04, ubuntu-24.04-arm] # deb and rpm files are for the system that builds them
