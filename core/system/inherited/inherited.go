@@ -27,9 +27,15 @@ func CloseOnExec() {
 
 // descriptors returns the descriptors above 2 that stay open across exec. Go opens none of its own that way.
 func descriptors() (found []int) {
-	entries, _ := os.ReadDir("/dev/fd") // a process must still start where this directory is missing
-	for _, e := range entries {
-		fd, err := strconv.Atoi(e.Name())
+	dir, err := os.Open("/dev/fd")
+	if err != nil {
+		return nil // a process must still start where this directory is missing
+	}
+	defer dir.Close()
+
+	names, _ := dir.Readdirnames(-1) // on macOS, ReadDir fails in this directory (golang/go#80143)
+	for _, name := range names {
+		fd, err := strconv.Atoi(name)
 		if err != nil || fd <= 2 {
 			continue
 		}
