@@ -52,8 +52,8 @@ valid hash chain. Use a file written by planed audit export or serve --audit-sin
 
 The log records the removal, and the rest of the chain can still be verified. Users who have
 not verified the removed entries must run fleet audit verify --reset once, so ask them to
-run fleet audit verify first. Afterwards, planed 0.1.0-442 and older cannot open the store,
-and those versions of fleet cannot verify the log. The store's file does not shrink, but
+run fleet audit verify first. Afterwards, the first release of planed cannot open the
+store, and its fleet cannot verify the log. The store's file does not shrink, but
 the freed space is reused.`,
 				Flags: append(command.JSONFlags(false), dataFlag(),
 					command.String(&prune.before, "before", "", "remove the entries before `SEQ|TIME`: an entry's number, a date (UTC), a date and time (this host's zone), or RFC 3339"),
