@@ -313,12 +313,20 @@ func (s *setup) logIn(ctx context.Context) error {
 // logInAgain logs in to a server that is already set up. It is called instead of create.
 func (s *setup) logInAgain(ctx context.Context, e *installenv.Env) error {
 	r := s.record
-	firstURL := r.URL
+	first := *r
 
 	// Both servers can have moved since the setup, so the host is the authority on their URLs.
 	installed, _ := s.host.Installation(ctx, s.found) // considerUpgrade reports the error, if it matters
 	r.URL = cmp.Or(s.found.URL, r.URL)
 	r.DepotURL = cmp.Or(installed.DepotURL, r.DepotURL)
+
+	// A script may still pass the URLs of the first setup. That is not a request to move back.
+	if s.url == first.URL {
+		s.url = ""
+	}
+	if s.depotURL == first.DepotURL {
+		s.depotURL = ""
+	}
 
 	if err := s.checkSameURLs(); err != nil {
 		return err
@@ -327,7 +335,7 @@ func (s *setup) logInAgain(ctx context.Context, e *installenv.Env) error {
 		return err
 	}
 
-	if _, err := s.call.Factory.Dirs.OpenPlane(r.URL); r.URL != firstURL && errors.Is(err, localstate.ErrNoPlane) {
+	if _, err := s.call.Factory.Dirs.OpenPlane(r.URL); r.URL != first.URL && errors.Is(err, localstate.ErrNoPlane) {
 		return s.explainMove()
 	}
 
@@ -345,7 +353,7 @@ func (s *setup) logInAgain(ctx context.Context, e *installenv.Env) error {
 // host, so only the user may decide to trust it.
 func (s *setup) explainMove() error {
 	moved := fault.New(fault.NeedPerson, wire.CodeLoginRequired, "the plane has moved to %s, where this workstation has not logged in", s.record.URL).
-		WithHint("in a team, fleet team status prints the command that switches to it\nwithout a team, check the URL, and run: %s",
+		WithHint("in a team, fleet team status prints the command that switches to it; without a team, check the URL, and run: %s",
 			command.Quote("fleet", "login", s.record.URL, "--ca-pin", s.found.Pin))
 	if !s.upgrade || s.agent.identity.name != "" {
 		return moved
