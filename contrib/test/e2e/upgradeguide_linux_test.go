@@ -50,13 +50,16 @@ func TestUpgradeGuideWorksOnFleetInUse(t *testing.T) { // R4, R42
 		w.fails(fault.Refused, "the agent is too old for --now", deskNow...)
 	}
 
-	update := w.typing(fromGuide("fleet update --all --or-order --canary 1", "--test-stay-up", "1s")...)
-	update.shows("stopped and disabled")
-	update.shows("the update waits for sessions")
+	updateAll := fromGuide("fleet update --all --or-order --canary 1", "--test-stay-up", "1s")
+	w.fails(fault.Partial, "1 not begun", updateAll...) // box is the canary, and its shell defers the update
 
 	w.must("fleet", fromGuide("fleet update box --now")...)
 	w.runs("box", version)
 	w.sh(h, "dana", shellIsRunning)
+
+	update := w.typing(updateAll...)
+	update.shows("stopped and disabled")
+	update.shows("the update waits for sessions")
 
 	w.shows("passed the update", "run", "desk", "--", "echo", "passed", "the", "update")
 	w.runs("desk", released.Latest.Version)
@@ -80,7 +83,7 @@ func (w *world) openIdleShell(machine string) {
 }
 
 // setUpAndMove sets up a server on port 8443, moves its plane to port 443, and closes the first port. It returns the
-// arguments of fleet setup for that server.
+// original arguments of fleet setup, which have the retired URL.
 func (w *world) setUpAndMove(server *lab.Host) (setup []string) {
 	w.sh(server, "root", "echo 'dana ALL=(ALL) NOPASSWD: ALL' >/etc/sudoers.d/dana")
 	for _, name := range []string{"planed", "depotd"} { // the cached release has no server artifact to upload
@@ -89,7 +92,8 @@ func (w *world) setUpAndMove(server *lab.Host) (setup []string) {
 		}
 	}
 	setup = []string{"setup", "dana@" + server.Addr(), "-i", w.lab.KeyPath(), "--fingerprint", w.fingerprint(server)}
-	w.must("fleet", append(setup, "--yes", "--url", "https://"+server.Addr()+":8443")...)
+	setup = append(setup, "--url", "https://"+server.Addr()+":8443")
+	w.must("fleet", append(setup, "--yes")...)
 
 	serve := func(flags string) {
 		w.sh(server, "root", `cat >/etc/systemd/system/planed.service.d/override.conf <<END

@@ -43,7 +43,10 @@ plugins either, so it skips machines with plugins that are not installed on your
 --updates notice only reports that a newer version exists, and --updates never turns automatic
 updates off. You can also set FLEET_UPDATES, or the updates key in the configuration.`}
 
-var updateSpec = fanout.Spec{Does: "update", Linked: true}
+var updateSpec = fanout.Spec{Does: "update", Linked: true, Untried: isStopped}
+
+// isStopped reports whether an update was refused because the agent is stopped or disabled. That says nothing about the version.
+func isStopped(err error) bool { return fault.CodeOf(err) == "stopped" }
 
 func updateCommand(b installenv.Build) *command.Command {
 	opts := &updateOptions{orOrder: agentmaint.Options{SignsOverSSH: true}}
@@ -60,8 +63,8 @@ The update is deferred while sessions, orders or workspace scripts are running o
 
 With --canary or --max-failed, a machine counts as updated only after the new version has run
 for a minute without restarting, and no probe that the update changed has started to fail.
-Otherwise it rolls back. A machine whose agent is stopped or disabled, or whose update is
-deferred, is reported, but is not a canary and does not count toward --max-failed.
+Otherwise it rolls back. A machine whose agent is stopped or disabled is reported, but is not a
+canary and does not count toward --max-failed.
 
 The update includes the probes and service managers that you added with fleet plugin install, in
 which case your key signs the artifact. If the machine has a plugin that is missing or older on

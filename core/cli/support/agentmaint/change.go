@@ -70,7 +70,6 @@ func (o *Options) Parse(c *command.Call, spec fanout.Spec) (*fanout.Selection, e
 // Run makes a change on the selected machines, and prints the results.
 func (o *Options) Run(ctx context.Context, c *factory.Call, sel *fanout.Selection, change Change) error {
 	sel.CanaryShare = o.canary
-	sel.Spec.Untried = isUntried
 	if o.On {
 		r := &orOrder{opts: o, call: c, sel: sel, change: change}
 		return r.run(ctx, func() ([]lookup.Machine, error) { return sel.Machines(ctx, c, r.findMachine) })
@@ -112,13 +111,6 @@ func (o *Options) Run(ctx context.Context, c *factory.Call, sel *fanout.Selectio
 	}
 	sel.Spec.Previews = true
 	return sel.Each(ctx, c, machines, WithLink(preview), nil)
-}
-
-// isUntried reports whether a machine was left as it is, because its agent is stopped or disabled, or is busy. That says
-// nothing about the change. Likewise, such a machine does not claim an order, and so takes no place in a batch.
-func isUntried(err error) bool {
-	code := fault.CodeOf(err)
-	return code == "stopped" || code == wire.CodeDeferred
 }
 
 // WithLink returns work that fails on a machine without a link, and otherwise calls do().
