@@ -223,13 +223,18 @@ func (r *Receiver) same(p []byte) error {
 	return r.ack()
 }
 
+// sparseFrom is the size above which holes take noticeable time to hash. Smaller files often look sparse only because the
+// file system compresses them.
+const sparseFrom = 64 << 20
+
 // maySetTime reports whether a file with the right content needs only a new time, rather than a new copy.
 func (r *Receiver) maySetTime(old *unix.Stat_t) bool {
 	uid := os.Geteuid()
 	isOwner := uid == 0 || uid == int(old.Uid)
 	hasOtherLinks := old.Nlink > 1
-	comparesBlocks := r.o.InPlace && old.Size > MaxSmall // see openExisting
-	return r.o.SkipAnyTime && isOwner && !hasOtherLinks && !comparesBlocks
+	comparesBlocks := r.o.InPlace && old.Size > MaxSmall                  // see openExisting
+	isMostlyHoles := old.Size > sparseFrom && old.Blocks*512 < old.Size/2 // sending skips holes, but hashing reads them
+	return r.o.SkipAnyTime && isOwner && !hasOtherLinks && !comparesBlocks && !isMostlyHoles
 }
 
 // updateTime gives a skipped file the source's time. It leaves a file alone that another program has since removed or resized.

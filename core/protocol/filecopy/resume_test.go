@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"golang.org/x/sys/unix"
 	"pgregory.net/rapid"
 
 	"fleet.example/fleet/contrib/test/tier"
@@ -100,6 +101,26 @@ func TestEqualContentWithAnotherTime(t *testing.T) {
 				}
 			})
 		}
+	}
+}
+
+func TestLargeSparseFileIsNotHashedForItsTime(t *testing.T) {
+	r := &Receiver{o: ReceiveOptions{SkipAnyTime: true}}
+	for _, c := range []struct {
+		name            string
+		size, allocated int64
+		want            bool
+	}{
+		{"dense", 1 << 30, 1 << 30, true},
+		{"compressed", sparseFrom, 4096, true},
+		{"disk image", sparseFrom + 1, 4096, false},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			old := &unix.Stat_t{Size: c.size, Blocks: c.allocated / 512, Nlink: 1, Uid: uint32(os.Geteuid())}
+			if got := r.maySetTime(old); got != c.want {
+				t.Errorf("got %t, want %t", got, c.want)
+			}
+		})
 	}
 }
 
