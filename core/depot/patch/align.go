@@ -47,6 +47,15 @@ func align(ctx context.Context, old, current *io.SectionReader) ([]stretch, erro
 		return nil, err
 	}
 
+	// Without evidence that content has moved, assume that it has not: a relinked program has few equal chunks.
+	var supportedTo int64
+	endUnsupported := func(at int64) {
+		if last := &stretches[len(stretches)-1]; last.shift != 0 && at-supportedTo > minMoved {
+			last.to = supportedTo
+			stretches = append(stretches, stretch{from: supportedTo, to: current.Size()})
+		}
+	}
+
 	var candidate stretch
 	moved := 0 // bytes that support the candidate
 	err = eachChunk(ctx, current, func(at int64, chunk []byte) {
@@ -55,6 +64,7 @@ func align(ctx context.Context, old, current *io.SectionReader) ([]stretch, erro
 			return
 		}
 
+		endUnsupported(at)
 		last := &stretches[len(stretches)-1]
 		switch shift := was - at; {
 		case last.reaches(shift):
@@ -71,7 +81,12 @@ func align(ctx context.Context, old, current *io.SectionReader) ([]stretch, erro
 			stretches = append(stretches, candidate)
 			moved = 0
 		}
+		if moved == 0 {
+			supportedTo = at + int64(len(chunk))
+		}
 	})
+
+	endUnsupported(current.Size())
 	return stretches, err
 }
 

@@ -87,6 +87,10 @@ func TestPatchFollowsMovedContent(t *testing.T) {
 	const mib, overhead = 1 << 20, 100_000
 	old, added := random(1, 7*mib), random(2, 3*mib+1)
 	base := files{"app": old}.archive()
+	relinked := slices.Clone(old[:3*mib])
+	for i := 0; i < len(relinked); i += 1000 {
+		relinked[i]++
+	}
 
 	for _, c := range []struct {
 		name     string
@@ -95,6 +99,7 @@ func TestPatchFollowsMovedContent(t *testing.T) {
 	}{
 		{"insertion near the start", slices.Concat(old[:999], added, old[999:]), len(added)},
 		{"insertion and edits", slices.Concat(added, withChangedBlocks(old)), len(added) + len(old)/100},
+		{"moved block before relinked code", slices.Concat(old[6*mib:][:400<<10], relinked), len(relinked) / 100},
 		{"deletion", slices.Concat(old[:999], old[5*mib:]), 0},
 		{"swapped halves", slices.Concat(old[3*mib:], old[:3*mib]), 0},
 		{"short excerpt from far away", slices.Concat(old[6*mib:][:minMoved/2], old[:mib]), minMoved / 2},
