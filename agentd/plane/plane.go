@@ -354,7 +354,11 @@ type response struct {
 func (c *Client) exchange(client *http.Client, req *http.Request, limit int) (response, error) {
 	resp, err := client.Do(req)
 	if err != nil {
-		c.Close() // a failed connection is not used again (R17)
+		// A failed connection is not used again (R17). But if the proxy refused a new tunnel, an open one may be the only way
+		// to receive a new proxy setting.
+		if proxy.Failure(err) == nil {
+			c.Close()
+		}
 		return response{}, c.explain(err)
 	}
 	defer resp.Body.Close()

@@ -8,6 +8,7 @@ import (
 	"net"
 	"net/http"
 	"net/http/httptest"
+	"net/http/httptrace"
 	"net/http/httputil"
 	"net/url"
 	"strings"
@@ -296,5 +297,28 @@ func TestInspectedConnectionNamesIssuer(t *testing.T) {
 	const want = `(issuer: "O=Acme Co"); if the network uses TLS inspection`
 	if _, err = c.Check(t.Context(), cred(doc), mark, []byte("{}")); err == nil || !strings.Contains(err.Error(), want) {
 		t.Errorf("got %v, want %s", err, want)
+	}
+}
+
+func TestRefusedTunnelLeavesOpenConnection(t *testing.T) {
+	p, doc := fakeplane.Start(t)
+	c := connect(t, p)
+	if _, err := c.Check(t.Context(), cred(doc), mark, []byte("{}")); err != nil {
+		t.Fatal(err)
+	}
+
+	refuse := func(context.Context, string, string) (net.Conn, error) {
+		return nil, &net.OpError{Op: "proxyconnect", Err: errors.New("refused")}
+	}
+	second := &http.Client{Transport: &http.Transport{DialContext: refuse}}
+	request, _ := http.NewRequestWithContext(t.Context(), http.MethodGet, p.URL, nil)
+	if _, err := c.exchange(second, request, 1); err == nil {
+		t.Fatal("the second connection was not refused")
+	}
+
+	reused := false
+	trace := &httptrace.ClientTrace{GotConn: func(info httptrace.GotConnInfo) { reused = info.Reused }}
+	if _, err := c.Check(httptrace.WithClientTrace(t.Context(), trace), cred(doc), mark, []byte("{}")); err != nil || !reused {
+		t.Errorf("got error %v and reused %t, want a check-in on the open connection", err, reused)
 	}
 }
