@@ -60,6 +60,12 @@ func TestMachineBehindProxy(t *testing.T) { // R18
 	w.fails(7, "connection refused", "proxy", "set", "box", "--proxy", "login", "--no-proxy", ip+"/32")
 	prints(plain.Address, "", "proxy", "show", "box")
 
+	// A repair over SSH also cancels a waiting change.
+	w.must("fleet", "drain", "box")
+	w.must("fleet", "run", "box", "--detach", "--id", "o_proxy_earlier", "--", "false")
+	prints("box: cancelled the earlier proxy change o_proxy_earlier", "", "proxy", "set", "box", "--repair", "--proxy", "login")
+	w.must("fleet", "undrain", "box")
+
 	// The running agent applies each change of the proxy setting. A later install keeps the setting that the person
 	// chose.
 	prints("directly", "", "proxy", "set", "box", "--proxy", "off", "--force")

@@ -5,10 +5,8 @@ import (
 	"encoding/json"
 	"errors"
 	"slices"
-	"strings"
 
 	"fleet.example/fleet/core/cli/support/agentmaint"
-	"fleet.example/fleet/core/cli/support/batchcmd"
 	"fleet.example/fleet/core/cli/support/installenv"
 	"fleet.example/fleet/core/client/proxy/proxyflag"
 	"fleet.example/fleet/core/command"
@@ -100,11 +98,15 @@ func (opts *proxySetOptions) run(ctx context.Context, e *installenv.Env, c *fact
 		return err
 	}
 
-	opts.orOrder.Batch = proxyBatchPrefix + wire.NewOrderID()
-	if !opts.repair {
+	change := proxyCall{installer: installer, args: args, input: input}
+	opts.orOrder.Batch = newProxyBatchID()
+	if opts.repair {
+		change.repair = newProxyRepair(c, opts.orOrder.Batch)
+		defer change.repair.close()
+	} else {
 		opts.orOrder.TurnHint = "if that work is stuck on the old proxy, run this command again with --repair"
 	}
-	return opts.orOrder.Run(ctx, c, sel, proxyCall{installer: installer, args: args, input: input, repair: opts.repair})
+	return opts.orOrder.Run(ctx, c, sel, change)
 }
 
 // proxyCall runs agentd proxy on a machine. It implements agentmaint.Change.
@@ -112,13 +114,13 @@ type proxyCall struct {
 	installer *install.Env
 	args      []string
 	input     []byte
-	repair    bool
+	repair    *proxyRepair // nil without --repair
 }
 
 func (p proxyCall) AsOrder(agent wire.MachineAgent) (agentmaint.Order, error) {
 	order := agentmaint.AgentdOrder(p.args...)
 	order.Input = p.input
-	if !p.repair {
+	if p.repair == nil {
 		return order, nil
 	}
 
@@ -127,39 +129,15 @@ func (p proxyCall) AsOrder(agent wire.MachineAgent) (agentmaint.Order, error) {
 	return order, agentmaint.RequireNewAgent(agent)
 }
 
-// proxyBatchPrefix lets a repair recognize earlier proxy changes. A wire.Order.Replaces tag would also make ordinary changes
-// cancel each other, although the orders between them may need the first one.
-const proxyBatchPrefix = "fleet-proxy-"
-
-// Supersede cancels the waiting changes that would otherwise run after a repair, and undo it.
-func (p proxyCall) Supersede(ctx context.Context, client *batchcmd.Client, ordered []batch.Member) {
-	if !p.repair {
-		return
-	}
-
-	repairs := map[string]batch.Member{}
+// Supersede implements agentmaint.Superseder.
+func (p proxyCall) Supersede(ctx context.Context, ordered []batch.Member) {
+	var repaired []string
 	for _, m := range ordered {
 		if m.Err == nil {
-			repairs[m.ID] = m
+			repaired = append(repaired, m.ID)
 		}
 	}
-
-	err := client.Results.EachOrder(ctx, wire.OrderFilter{State: wire.OrderWaiting}, func(o wire.OrderRecord, _ int) error {
-		repair, isRepaired := repairs[o.Machine]
-		if !isRepaired || o.Batch == repair.Order.Batch || !strings.HasPrefix(o.Batch, proxyBatchPrefix) {
-			return nil
-		}
-
-		if _, err := client.Client.CancelOrder(ctx, o.Machine, o.ID); err != nil {
-			client.Call.Notef("warning: %s: cannot cancel the earlier proxy change %s: %s", repair.Name, o.ID, err)
-		} else {
-			client.Call.Notef("fleet: %s: cancelled the earlier proxy change %s", repair.Name, o.ID)
-		}
-		return nil
-	})
-	if err != nil {
-		client.Call.Notef("warning: cannot look for earlier proxy changes: %s", err)
-	}
+	p.repair.cancelEarlier(ctx, repaired...)
 }
 
 func (p proxyCall) OverSSH(ctx context.Context, one *fanout.One) (fanout.Outcome, error) {
@@ -171,5 +149,7 @@ func (p proxyCall) OverSSH(ctx context.Context, one *fanout.One) (fanout.Outcome
 	if err := json.Unmarshal(out, &doc); err != nil || doc.Schema != wire.SchemaProxy {
 		return fanout.Outcome{}, errors.New("the machine did not send its proxy setting")
 	}
+
+	p.repair.cancelEarlier(ctx, one.ID)
 	return fanout.Outcome{Document: doc, Words: doc.Words()}, nil
 }

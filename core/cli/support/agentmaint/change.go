@@ -51,7 +51,7 @@ type Preparer interface {
 
 // Superseder is a Change that cancels earlier orders, once the plane has accepted its own.
 type Superseder interface {
-	Supersede(ctx context.Context, client *batchcmd.Client, ordered []batch.Member)
+	Supersede(ctx context.Context, ordered []batch.Member)
 }
 
 // Finisher is a Change that has more to do after fleet has followed its orders.

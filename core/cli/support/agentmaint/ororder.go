@@ -183,7 +183,7 @@ func (r *orOrder) carryOut(ctx context.Context, machines []lookup.Machine) error
 		id = cmp.Or(r.opts.Batch, wire.NewOrderID())
 		ordered = r.submitJobs(ctx, id, jobs, failedOverSSH)
 		if superseder, ok := r.change.(Superseder); ok {
-			superseder.Supersede(ctx, r.client, ordered)
+			superseder.Supersede(ctx, ordered)
 		}
 	}
 	if ctx.Err() != nil {

@@ -1,0 +1,86 @@
+package agent
+
+import (
+	"context"
+	"slices"
+	"strings"
+	"sync"
+
+	"fleet.example/fleet/core/cli/support/batchcmd"
+	"fleet.example/fleet/core/invocation/factory"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/remote/reach"
+)
+
+// proxyBatchPrefix lets a repair recognize earlier proxy changes. A wire.Order.Replaces tag would also make ordinary changes
+// cancel each other, although the orders between them may need the first one.
+const proxyBatchPrefix = "o_proxy_"
+
+func newProxyBatchID() string { return proxyBatchPrefix + strings.TrimPrefix(wire.NewOrderID(), "o_") }
+
+// proxyRepair cancels the waiting proxy changes that would otherwise run after a repair, and undo it. Its failures are only
+// warnings, because a repair over SSH does not need the plane. It is safe for concurrent use.
+type proxyRepair struct {
+	call  *factory.Call
+	batch string // the ID of the repair's own orders
+
+	mu     sync.Mutex
+	client *batchcmd.Client // nil if it could not be opened
+	failed bool
+}
+
+func newProxyRepair(c *factory.Call, batch string) *proxyRepair {
+	r := &proxyRepair{call: c, batch: batch}
+	var err error
+	if r.client, err = batchcmd.OpenForRelays(c, reach.OverLinks(), ""); err != nil {
+		r.giveUp(err)
+	}
+	return r
+}
+
+func (r *proxyRepair) giveUp(err error) {
+	r.failed = true
+	r.call.Notef("warning: cannot look for earlier proxy changes: %s", err)
+}
+
+func (r *proxyRepair) close() {
+	if r.client != nil {
+		r.client.Close()
+	}
+}
+
+// cancelEarlier takes machine IDs. It does nothing if r is nil.
+func (r *proxyRepair) cancelEarlier(ctx context.Context, machines ...string) {
+	if r == nil {
+		return
+	}
+
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.failed {
+		return
+	}
+
+	filter := wire.OrderFilter{State: wire.OrderWaiting}
+	if len(machines) == 1 {
+		filter.Machine = machines[0]
+	}
+	err := r.client.Results.EachOrder(ctx, filter, func(o wire.OrderRecord, _ int) error {
+		isEarlierChange := o.Batch != r.batch && strings.HasPrefix(o.Batch, proxyBatchPrefix)
+		if isEarlierChange && slices.Contains(machines, o.Machine) {
+			r.cancel(ctx, o)
+		}
+		return nil
+	})
+	if err != nil {
+		r.giveUp(err)
+	}
+}
+
+func (r *proxyRepair) cancel(ctx context.Context, o wire.OrderRecord) {
+	if _, err := r.client.Client.CancelOrder(ctx, o.Machine, o.ID); err != nil {
+		r.call.Notef("warning: %s: cannot cancel the earlier proxy change %s: %s", o.MachineName, o.ID, err)
+		return
+	}
+	r.call.Notef("fleet: %s: cancelled the earlier proxy change %s", o.MachineName, o.ID)
+}
