@@ -169,7 +169,7 @@ func (f hostFile) place(ctx context.Context, content []byte, plane *syscall.Cred
 		}
 	}
 	if f.ChosenByPlane || !isOnlyRoots(dir) {
-		const write = `umask 077; mkdir -p "$1"; cat >"$2.new"; chmod "$3" "$2.new"; sync "$2.new"; mv "$2.new" "$2"`
+		const write = `umask 077; mkdir -p "$1"; cat >"$2.new"; chmod "$3" "$2.new"; sync "$2.new"; mv "$2.new" "$2"; sync "$1"`
 		cmd := commandAs(ctx, plane, "sh", "-ec", write, "sh", dir, f.Path, fmt.Sprintf("%o", f.Mode.Perm()))
 		cmd.Stdin = bytes.NewReader(content)
 		_, err := output(cmd)
