@@ -27,7 +27,11 @@ func (r *Record) AddSigners(ctx context.Context, before, after []wire.Signer) {
 
 // AddSigner records an operation on one key.
 func (r *Record) AddSigner(ctx context.Context, verb string, key wire.Signer) {
-	r.Add(ctx, wire.Activity{Kind: wire.ActivitySigners, Argv: []string{verb, key.Fingerprint, string(key.Kind()), shortName(key.Comment)}, Result: Result(true)})
+	r.Add(ctx, wire.Activity{
+		Kind:   wire.ActivitySigners,
+		Argv:   []string{verb, key.Fingerprint, string(key.Kind()), shortName(key.Comment)},
+		Result: Result(true),
+	})
 }
 
 func indexOfKey(keys []wire.Signer, key wire.Signer) int {

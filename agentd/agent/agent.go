@@ -362,7 +362,11 @@ func (a *Agent) setUp(ctx context.Context) error {
 		a.Sockets = &Sockets{}
 	}
 	a.logRequests, a.probeRequests = newAnswerer(), newAnswerer()
-	a.facts = &facts.Reader{Dir: filepath.Join(a.Dirs.Data, agentpath.FactsDir), Log: a.Log, Sessions: func() (wire.SessionCounts, uint64) { return a.sessions.CountNamed(ctx) }}
+	a.facts = &facts.Reader{
+		Dir:      filepath.Join(a.Dirs.Data, agentpath.FactsDir),
+		Log:      a.Log,
+		Sessions: func() (wire.SessionCounts, uint64) { return a.sessions.CountNamed(ctx) },
+	}
 	if err := os.Mkdir(a.facts.Dir, 0o700); err != nil && !errors.Is(err, fs.ErrExist) {
 		a.Log.Warn("cannot create the directory for facts", "error", err)
 	}
@@ -373,7 +377,14 @@ func (a *Agent) setUp(ctx context.Context) error {
 	a.sessions = &session.Manager{Dir: filepath.Join(a.Dirs.Data, agentpath.SessionsDir), Run: a.Dirs.Runtime,
 		Shim: filepath.Join(a.programs, "agentd-shim"), Account: a.Account, Getenv: a.Getenv, Umask: a.Umask,
 		Host: a.host, Machine: a.store.Machine, Log: a.Log, Changed: func() { a.probes.Recheck() }, Started: a.capacity.WorkStarted, Ended: a.orderEnded}
-	a.workspaces = &workspace.Manager{Dir: filepath.Join(a.Dirs.Data, agentpath.WorkspacesDir), Run: a.Dirs.Runtime, Account: a.Account, Getenv: a.Getenv, Umask: a.Umask, Log: a.Log}
+	a.workspaces = &workspace.Manager{
+		Dir:     filepath.Join(a.Dirs.Data, agentpath.WorkspacesDir),
+		Run:     a.Dirs.Runtime,
+		Account: a.Account,
+		Getenv:  a.Getenv,
+		Umask:   a.Umask,
+		Log:     a.Log,
+	}
 	a.uploads = &outputupload.Uploader{Sessions: a.sessions, Dial: a.dialDepot, Paused: a.latched.Load, Key: a.signingKey, PlaneNow: a.planeNow, Log: a.Log}
 	a.uploads.Init()
 	a.setUpDepotWatch()
@@ -411,13 +422,16 @@ func (a *Agent) findings() []wire.Blocker {
 		add("credential_unwritable", wire.SeverityBlock, problem, "free some disk space, and make the agent's data directory writable")
 	}
 	if len(st.Damaged) > 0 {
-		add("credential_damaged", wire.SeverityWarn, strings.Join(st.Damaged, "; "), "if fleet ls shows this machine as absent, install the machine again; agentd keeps the damaged file")
+		add("credential_damaged", wire.SeverityWarn, strings.Join(st.Damaged, "; "),
+			"if fleet ls shows this machine as absent, install the machine again; agentd keeps the damaged file")
 	}
 	if st.Refused != "" {
-		add("statement_refused", wire.SeverityWarn, st.Refused, "to change which keys this machine trusts, run fleet signers add MACHINE or fleet install HOST --signers FILE; to see the rotation's progress, run fleet rotate url --status or fleet rotate ca --status")
+		add("statement_refused", wire.SeverityWarn, st.Refused,
+			"to change which keys this machine trusts, run fleet signers add MACHINE or fleet install HOST --signers FILE; to see the rotation's progress, run fleet rotate url --status or fleet rotate ca --status")
 	}
 	if st.State == wire.CredentialBehind {
-		add("credential_behind", wire.SeverityBlock, "this machine's credential is older than the generation recorded at the plane", "restore the newer credential file from a backup of the data directory, or delete the machine and install it again")
+		add("credential_behind", wire.SeverityBlock, "this machine's credential is older than the generation recorded at the plane",
+			"restore the newer credential file from a backup of the data directory, or delete the machine and install it again")
 	}
 	if l := a.loop.Load(); l != nil {
 		if off := l.ClockProblem(); off != "" {
@@ -425,7 +439,8 @@ func (a *Agent) findings() []wire.Blocker {
 			add(wire.CodeClockSkew, wire.SeverityBlock, off, timesync.Remedy(runtime.GOOS, err == nil))
 		}
 		if words := l.CertificateProblem(); words != "" {
-			add("certificate_unusable", wire.SeverityWarn, words, "make the plane's mutual TLS listener reachable (planed serve --mtls-listen, --mtls-url), or run fleet rotate MACHINE --kind bearer")
+			add("certificate_unusable", wire.SeverityWarn, words,
+				"make the plane's mutual TLS listener reachable (planed serve --mtls-listen, --mtls-url), or run fleet rotate MACHINE --kind bearer")
 		}
 	}
 	if a.draining.Load() {
@@ -459,7 +474,8 @@ func (a *Agent) findings() []wire.Blocker {
 		out = append(out, *b)
 	}
 	if e := a.sockErr.Load(); e != nil {
-		add("socket_unusable", wire.SeverityBlock, *e, "make sure that the agent's account can write to its runtime directory; if the account has a new user ID, run fleet install again")
+		add("socket_unusable", wire.SeverityBlock, *e,
+			"make sure that the agent's account can write to its runtime directory; if the account has a new user ID, run fleet install again")
 	}
 	if err := a.readSigners(); err != nil {
 		add(wire.OrderSignersUnreadable, wire.SeverityBlock, err.Error(), a.signersRemedy(nil))
@@ -471,8 +487,9 @@ func (a *Agent) findings() []wire.Blocker {
 		add("orders_unusable", wire.SeverityWarn, *e, "make the agent's data directory readable and writable")
 	}
 	if e := a.loopErr.Load(); e != nil {
-		add("listener_unusable", wire.SeverityWarn, *e, "to use another port, run fleet install HOST --listen ADDR; to disable the listener, run fleet install HOST --listen off"+
-			byRepair+printable.Shell("rm", filepath.Join(a.Dirs.Data, agentpath.ListenFile))+" && fleet restart MACHINE --or-order")
+		add("listener_unusable", wire.SeverityWarn,
+			*e, "to use another port, run fleet install HOST --listen ADDR; to disable the listener, run fleet install HOST --listen off"+
+				byRepair+printable.Shell("rm", filepath.Join(a.Dirs.Data, agentpath.ListenFile))+" && fleet restart MACHINE --or-order")
 	}
 	return out
 }

@@ -53,7 +53,8 @@ func (a *Agent) groupBlocker() *wire.Blocker {
 		Detail: "the account was added to groups that the running agent and its sessions do not have yet (group IDs: " + ids(c.Gained) + ")",
 		Remedy: "reboot the machine, or restart the agent from a new login: fleet mux stop, then fleet stop MACHINE and fleet start MACHINE"}
 	if len(c.Lost) > 0 {
-		b.Severity, b.Detail = wire.SeverityBlock, "the agent and its sessions still belong to groups that the account was removed from (group IDs: "+ids(c.Lost)+")"
+		b.Severity, b.Detail = wire.SeverityBlock, "the agent and its sessions still belong to groups that the account was removed from (group IDs: "+
+			ids(c.Lost)+")"
 	}
 	if a.underSystemd("user") {
 		b.Remedy = fmt.Sprintf("restart all services and sessions of the account: sudo systemctl restart user@%d.service", a.Account.UID)

@@ -59,7 +59,11 @@ func TestHealthCheckRequiresTrustedAuthor(t *testing.T) { // R51
 	for author, want := range map[string]string{ssh.FingerprintSHA256(key.PublicKey()): "", "SHA256:removed": wire.OrderAuthorEnded} {
 		a.releases = &release.Keeper{File: filepath.Join(t.TempDir(), "releases"), Dir: t.TempDir()}
 		v := release.Version{ReleaseMark: wire.ReleaseMark{Name: "till", Version: "v1", Number: 1}, Session: "s_1"}
-		script := &release.HealthScript{Script: []byte("true"), Argv: []wire.Exact{"verify"}, Env: map[string]wire.Exact{wire.AuthorVariable: wire.Exact(author)}}
+		script := &release.HealthScript{
+			Script: []byte("true"),
+			Argv:   []wire.Exact{"verify"},
+			Env:    map[string]wire.Exact{wire.AuthorVariable: wire.Exact(author)},
+		}
 		if err := a.releases.Reserve(&wire.Order{Release: &v.ReleaseMark}, v.Session, time.Now()); err != nil {
 			t.Fatal(err)
 		}

@@ -28,8 +28,18 @@ const sockRetry = 15 * time.Second
 func (a *Agent) serve(ctx context.Context) {
 	watches := &watch.Set{}
 	defer watches.Close()
-	s := &api.Server{Agent: a, Sessions: a.sessions, Tokens: a.tokens, Log: a.LogFile, Logger: a.Log, Watches: watches, AwaitsGroups: a.AwaitsGroups,
-		SessionWarning: a.logoutWarning, Workspaces: a.workspaces, Files: &files.Files{Tree: files.Everything{}, Home: a.Account.Home, Umask: fs.FileMode(a.Umask)}}
+	s := &api.Server{
+		Agent:          a,
+		Sessions:       a.sessions,
+		Tokens:         a.tokens,
+		Log:            a.LogFile,
+		Logger:         a.Log,
+		Watches:        watches,
+		AwaitsGroups:   a.AwaitsGroups,
+		SessionWarning: a.logoutWarning,
+		Workspaces:     a.workspaces,
+		Files:          &files.Files{Tree: files.Everything{}, Home: a.Account.Home, Umask: fs.FileMode(a.Umask)},
+	}
 	handOver := a.handingOver.Load
 	var beside sync.WaitGroup
 	defer beside.Wait()

@@ -70,7 +70,8 @@ func (s *Server) stop(w http.ResponseWriter, r *http.Request) error {
 		return refuse(http.StatusBadRequest, wire.CodeBadRequest, "the reason for a stop must be person, update, restart or uninstall")
 	}
 	if session.RelayOf(r.Context()) != "" {
-		return refuse(http.StatusForbidden, wire.CodeForbidden, "cannot stop the agent over a relayed connection, because there would be no way to start it again")
+		return refuse(http.StatusForbidden, wire.CodeForbidden,
+			"cannot stop the agent over a relayed connection, because there would be no way to start it again")
 	}
 	if hasToken := r.Header.Get("Authorization") != ""; hasToken && req.Reason == wire.ReasonPerson { // agentd stop writes its own entry
 		s.Sessions.Activity.AddAgent(r.Context(), "stop")
@@ -106,7 +107,8 @@ func (s *Server) update(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 	if !(req.WithinS >= 0 && req.WithinS <= maxTrial.Seconds()) {
-		return refuse(http.StatusBadRequest, wire.CodeBadRequest, fmt.Sprintf("the timeout for the new version's first check-in must be between 0 and %v", maxTrial))
+		return refuse(http.StatusBadRequest, wire.CodeBadRequest,
+			fmt.Sprintf("the timeout for the new version's first check-in must be between 0 and %v", maxTrial))
 	}
 	if !req.BesideSessions && s.Sessions.Running()+s.Workspaces.InUse() > 0 {
 		return refuse(http.StatusConflict, wire.CodeDeferred, "the update is deferred because sessions are running or workspaces are being prepared")

@@ -117,7 +117,8 @@ func targetError(to string, err error) error {
 	case errors.Is(err, syscall.ECONNREFUSED), errors.Is(err, fs.ErrNotExist):
 		return refuse(http.StatusBadGateway, wire.CodeNoListener, fmt.Sprintf("nothing is listening on %.64s on the machine", to))
 	case errors.Is(err, context.DeadlineExceeded), errors.Is(err, syscall.EAGAIN): // the target's listen queue is full
-		return refuse(http.StatusBadGateway, wire.CodeNoListener, fmt.Sprintf("the program listening on %.64s on the machine is not accepting connections right now", to))
+		return refuse(http.StatusBadGateway, wire.CodeNoListener,
+			fmt.Sprintf("the program listening on %.64s on the machine is not accepting connections right now", to))
 	case errors.Is(err, fs.ErrPermission):
 		return refuse(http.StatusForbidden, wire.CodeForbidden, fmt.Sprintf("the account is not allowed to connect to %.64s", to))
 	}

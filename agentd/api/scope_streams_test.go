@@ -138,7 +138,13 @@ func upload(ctx context.Context, c *agentclient.Client, here, path string) error
 		return err
 	}
 	defer src.Close()
-	conn, _, err := c.Tree(ctx, wire.TreeRequest{Op: wire.TreeReceive, ID: newID(), Path: wire.Bytes(path), Base: wire.Bytes(filepath.Base(here)), Recursive: true})
+	conn, _, err := c.Tree(ctx, wire.TreeRequest{
+		Op:        wire.TreeReceive,
+		ID:        newID(),
+		Path:      wire.Bytes(path),
+		Base:      wire.Bytes(filepath.Base(here)),
+		Recursive: true,
+	})
 	if err != nil {
 		return err
 	}
@@ -149,7 +155,8 @@ func upload(ctx context.Context, c *agentclient.Client, here, path string) error
 // outside returns paths that lead out of the workspace "mine", in different spellings.
 func (a *scopeTest) outside() []string {
 	mine := a.dir + "/workspaces/mine"
-	return []string{a.dir + "/secret", "../../secret", "~/../../secret", mine + "/../../secret", mine + "/../mine/../../secret", "up/secret", "link", "beside/file",
+	return []string{a.dir + "/secret", "../../secret", "~/../../secret",
+		mine + "/../../secret", mine + "/../mine/../../secret", "up/secret", "link", "beside/file",
 		mine + "x/file", a.dir + "/workspaces/other/file", a.bound + "/../secret", "/proc/self/root" + a.dir + "/secret", a.dir, "..", "up", "beside"}
 }
 
@@ -437,7 +444,8 @@ func TestWorkspaceTokenLimitsForwards(t *testing.T) { // R33
 			t.Errorf("%s: said(to): got %q, error %v; want %v and no error", to, got, err, want)
 		}
 	}
-	for _, to := range []string{a.dir + "/out.sock", mine + "/away.sock", mine + "/up/out.sock", mine + "/../../out.sock", "~/../../out.sock", a.dir + "/none.sock", mine + "/file", "~/"} {
+	for _, to := range []string{a.dir + "/out.sock", mine + "/away.sock", mine + "/up/out.sock",
+		mine + "/../../out.sock", "~/../../out.sock", a.dir + "/none.sock", mine + "/file", "~/"} {
 		if got, err := said(to); !forbidden(err) {
 			t.Errorf("%s: forward: got %q, error %v; want a refusal as forbidden", to, got, err)
 		}
@@ -468,7 +476,9 @@ func TestTokenOfRemovedWorkspaceOpensNothing(t *testing.T) { // R31
 	a := newScopeTest(t)
 	client := a.serve()
 	c := client(a.mine)
-	if _, err := a.s.Workspaces.Remove(t.Context(), "mine", wire.WorkspaceRemoval{Discard: true}, func() (int, error) { return 0, nil }, func() error { return nil }); err != nil {
+	if _, err := a.s.Workspaces.Remove(t.Context(), "mine", wire.WorkspaceRemoval{Discard: true}, func() (int, error) {
+		return 0, nil
+	}, func() error { return nil }); err != nil {
 		t.Fatal(err)
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)

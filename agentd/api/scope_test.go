@@ -37,7 +37,12 @@ func newScopeTest(t *testing.T) *scopeTest {
 	t.Helper()
 	s, _ := newTestServer(t)
 	dir := t.TempDir()
-	s.Workspaces = &workspace.Manager{Dir: dir + "/workspaces", Account: account.Account{Home: dir, Shell: "/bin/sh"}, Getenv: os.Getenv, Log: hclog.NewNullLogger()}
+	s.Workspaces = &workspace.Manager{
+		Dir:     dir + "/workspaces",
+		Account: account.Account{Home: dir, Shell: "/bin/sh"},
+		Getenv:  os.Getenv,
+		Log:     hclog.NewNullLogger(),
+	}
 	s.Files = &files.Files{Tree: files.Everything{}, Home: dir, Umask: 0o027}
 	a := &scopeTest{t: t, s: s, h: s.AgentServer().Handler, dir: dir, bound: dir + "/bound", sessionOf: map[string]string{}}
 	if err := os.Mkdir(a.bound, 0o700); err != nil {
@@ -116,7 +121,8 @@ func TestWorkspaceTokenIsLimitedToItsWorkspace(t *testing.T) { // R31, R33
 		}
 	}
 	var list wire.Sessions
-	if err := json.Unmarshal(a.ask(a.mine, "GET", wire.PathSessions, "").Body.Bytes(), &list); err != nil || len(list.Sessions) != 1 || list.Sessions[0].Workspace != "mine" {
+	if err := json.Unmarshal(a.ask(a.mine, "GET", wire.PathSessions, "").Body.Bytes(), &list); err != nil ||
+		len(list.Sessions) != 1 || list.Sessions[0].Workspace != "mine" {
 		t.Errorf(`json.Unmarshal: got list %+v, error %v; want 1 entry in list.Sessions, list.Sessions[0].Workspace = "mine" and no error`, list, err)
 	}
 	if err := json.Unmarshal(a.ask(a.all, "GET", wire.PathSessions, "").Body.Bytes(), &list); err != nil || len(list.Sessions) != 2 {
@@ -160,7 +166,12 @@ func TestWorkspaceTokenReachesOnlyItsFilesAndBinds(t *testing.T) { // R33
 			t.Errorf("removed %q: %d", p, w.Code)
 		}
 	}
-	for path, want := range map[string]string{a.dir + "/secret": "secret", a.dir + "/workspaces/other/file": "other", a.bound + "/file": "bound", mine + "/file": "mine"} {
+	for path, want := range map[string]string{
+		a.dir + "/secret":                "secret",
+		a.dir + "/workspaces/other/file": "other",
+		a.bound + "/file":                "bound",
+		mine + "/file":                   "mine",
+	} {
 		if b, err := os.ReadFile(path); err != nil || string(b) != want {
 			t.Errorf("%s: %q, %v", path, b, err)
 		}

@@ -144,7 +144,11 @@ func (s *Server) checkDraining(id string) error {
 	if _, err := s.Sessions.WorkspaceOf(id); err == nil {
 		return nil
 	}
-	return &refusal{http.StatusConflict, wire.ErrorDetail{Code: wire.CodeDraining, Message: "this machine is draining and does not accept new sessions", Hint: "to let the machine accept work again, run fleet undrain MACHINE"}}
+	return &refusal{http.StatusConflict, wire.ErrorDetail{
+		Code:    wire.CodeDraining,
+		Message: "this machine is draining and does not accept new sessions",
+		Hint:    "to let the machine accept work again, run fleet undrain MACHINE",
+	}}
 }
 
 func (s *Server) signalSession(w http.ResponseWriter, r *http.Request) error {
@@ -173,7 +177,11 @@ func sessionError(err error) error {
 	var alone *session.AloneError
 	switch {
 	case errors.As(err, &alone):
-		return &refusal{http.StatusConflict, wire.ErrorDetail{Code: wire.CodeOrderAlone, Message: err.Error(), Hint: "if the order hangs, you can still open an interactive shell: fleet shell MACHINE"}}
+		return &refusal{http.StatusConflict, wire.ErrorDetail{
+			Code:    wire.CodeOrderAlone,
+			Message: err.Error(),
+			Hint:    "if the order hangs, you can still open an interactive shell: fleet shell MACHINE",
+		}}
 	case errors.As(err, &bad), errors.Is(err, session.ErrBadSignal):
 		return refuse(http.StatusBadRequest, wire.CodeBadRequest, err.Error())
 	case errors.Is(err, session.ErrNotFound):
@@ -187,7 +195,11 @@ func sessionError(err error) error {
 	case errors.Is(err, session.ErrUnclear):
 		return refuse(http.StatusServiceUnavailable, wire.CodeCannotTell, err.Error())
 	case wire.DiskFull(err), strings.HasSuffix(err.Error(), syscall.ENOSPC.Error()): // the session host reports errors as text
-		return &refusal{http.StatusInsufficientStorage, wire.ErrorDetail{Code: wire.CodeDiskFull, Message: err.Error(), Hint: "free some space on the machine with fleet file ls and fleet file rm, which work even if the disk is full"}}
+		return &refusal{http.StatusInsufficientStorage, wire.ErrorDetail{
+			Code:    wire.CodeDiskFull,
+			Message: err.Error(),
+			Hint:    "free some space on the machine with fleet file ls and fleet file rm, which work even if the disk is full",
+		}}
 	case session.MayLackTasks(err):
 		return &refusal{http.StatusInternalServerError, wire.ErrorDetail{Code: wire.CodeSessionUnusable, Message: err.Error(), Hint: shim.TaskLimitHint}}
 	}

@@ -249,7 +249,13 @@ func TestCertificateForAnotherKeyIsRefused(t *testing.T) {
 		"no place":        {Machine: machine, Chain: good.Chain, URL: "http://plane.example", IssuedAt: good.IssuedAt, ExpiresAt: good.ExpiresAt},
 		"no life":         {Machine: machine, Chain: good.Chain, URL: good.URL, IssuedAt: good.ExpiresAt, ExpiresAt: good.IssuedAt},
 		"a late issue":    {Machine: machine, Chain: good.Chain, URL: good.URL, IssuedAt: now.AddDate(99, 0, 0), ExpiresAt: now.AddDate(100, 0, 0)},
-		"a long chain":    {Machine: machine, Chain: good.Chain + strings.Repeat("#", maxChainText), URL: good.URL, IssuedAt: good.IssuedAt, ExpiresAt: good.ExpiresAt},
+		"a long chain": {
+			Machine:   machine,
+			Chain:     good.Chain + strings.Repeat("#", maxChainText),
+			URL:       good.URL,
+			IssuedAt:  good.IssuedAt,
+			ExpiresAt: good.ExpiresAt,
+		},
 	} {
 		if _, err := s.Certified(h, bad, "https://plane.example"); err == nil {
 			t.Errorf("an answer with %s was accepted", name)

@@ -20,7 +20,15 @@ import (
 // checks, and test floor (the lower minimum gap for test labs), all in seconds.
 func paced(interval, gap, testFloor float64) func(int, credential.Credential) (*wire.CheckAnswer, error) {
 	return func(_ int, c credential.Credential) (*wire.CheckAnswer, error) {
-		return &wire.CheckAnswer{Machine: c.Machine, Generation: c.Generation, IntervalS: interval, MinGapS: gap, TestFloorS: testFloor, Mark: "m", PlaneTime: time.Now()}, nil
+		return &wire.CheckAnswer{
+			Machine:    c.Machine,
+			Generation: c.Generation,
+			IntervalS:  interval,
+			MinGapS:    gap,
+			TestFloorS: testFloor,
+			Mark:       "m",
+			PlaneTime:  time.Now(),
+		}, nil
 	}
 }
 

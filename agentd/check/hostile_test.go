@@ -113,8 +113,13 @@ func (h *hostile) certify(s side, c credential.Credential, req wire.CertificateR
 	from := h.time()
 	tmpl := &x509.Certificate{SerialNumber: big.NewInt(1), NotBefore: from, NotAfter: from.Add(time.Duration(h.Int64N(int64(100 * 365 * 24 * time.Hour))))}
 	der, err := x509.CreateCertificate(rand.Reader, tmpl, tmpl, r.PublicKey, s.issuer)
-	return &wire.CertificateAnswer{Machine: c.Machine, URL: []string{"https://evil.example", "https://p.example:1", "x"}[h.IntN(3)], IssuedAt: h.time(), ExpiresAt: h.time(),
-		Chain: string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}))}, err
+	return &wire.CertificateAnswer{
+		Machine:   c.Machine,
+		URL:       []string{"https://evil.example", "https://p.example:1", "x"}[h.IntN(3)],
+		IssuedAt:  h.time(),
+		ExpiresAt: h.time(),
+		Chain:     string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der})),
+	}, err
 }
 
 // A hostile plane cannot lock a machine out for good. Once the plane is honest again, it accepts the machine's checks

@@ -359,7 +359,11 @@ func TestClockStepCausesCheck(t *testing.T) {
 }
 
 func TestClockStepDuringCheckDelaysNoCheck(t *testing.T) {
-	for name, by := range map[string]time.Duration{"an hour back": -time.Hour, "years back": -5 * 365 * 24 * time.Hour, "years ahead": 5 * 365 * 24 * time.Hour} {
+	for name, by := range map[string]time.Duration{
+		"an hour back": -time.Hour,
+		"years back":   -5 * 365 * 24 * time.Hour,
+		"years ahead":  5 * 365 * 24 * time.Hour,
+	} {
 		t.Run(name, func(t *testing.T) {
 			dir := t.TempDir()
 			s := credential.Open(credential.Dir(dir))

@@ -144,8 +144,15 @@ func (s side) judge(c credential.Credential, body []byte) (*wire.CheckAnswer, er
 	if at := b.Echo.Rotate; at != nil && s.request != nil && at.Equal(*s.request) && (s.kind == "" || s.mtls == (s.kind == wire.KindMTLS)) {
 		s.request, s.kind = nil, ""
 	}
-	return &wire.CheckAnswer{Machine: c.Machine, Generation: cmp.Or(s.claims, s.generation), IntervalS: s.interval, MinGapS: 10, Mark: "m", PlaneTime: time.Now().Add(s.lie),
-		Requests: wire.Requests{Rotate: s.request, RotateKind: s.kind}}, nil
+	return &wire.CheckAnswer{
+		Machine:    c.Machine,
+		Generation: cmp.Or(s.claims, s.generation),
+		IntervalS:  s.interval,
+		MinGapS:    10,
+		Mark:       "m",
+		PlaneTime:  time.Now().Add(s.lie),
+		Requests:   wire.Requests{Rotate: s.request, RotateKind: s.kind},
+	}, nil
 }
 
 func (s side) Rotate(_ context.Context, c credential.Credential, req wire.RotateRequest) error {

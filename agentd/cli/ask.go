@@ -26,7 +26,8 @@ type idOptions struct {
 func idCommand() *command.Command {
 	var opts idOptions
 	return &command.Command{Name: "id", Summary: "print the machine ID or the machine's encryption key",
-		Flags: append(command.JSONFlags(false), command.Bool(&opts.audience, "audience", "print the encryption key that fleet needs to send orders to this machine")),
+		Flags: append(command.JSONFlags(false), command.Bool(&opts.audience, "audience",
+			"print the encryption key that fleet needs to send orders to this machine")),
 		Run: inDirs(func(_ context.Context, c *command.Call, d agentpath.Dirs) error {
 			machine := credential.Open(credential.Dir(d.Data)).Machine()
 			if machine == "" {

@@ -35,8 +35,10 @@ func App(version string) *command.App {
 			return run(ctx)
 		},
 		Commands: []*command.Command{
-			runCommand(version), enrollCommand(version), credentialCommand(), idCommand(), signersCommand(), proxyCommand(), tokenCommand(), loginCommand(), bridgeCommand(),
-			stopCommand(version), startCommand(version), statusCommand(version), probeCommand(), healthCommand(), cleanCommand(), logsCommand(), outputCommand(),
+			runCommand(version), enrollCommand(version), credentialCommand(), idCommand(),
+			signersCommand(), proxyCommand(), tokenCommand(), loginCommand(), bridgeCommand(),
+			stopCommand(version), startCommand(version), statusCommand(version),
+			probeCommand(), healthCommand(), cleanCommand(), logsCommand(), outputCommand(),
 			sessionsCommand(), restartCommand(), rollbackCommand(),
 			updateCommand(), uninstallCommand(), versionCommand(version), carryCommand(), reachCommand(), overseeCommand(), finishUninstallCommand(),
 		},

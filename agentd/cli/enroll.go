@@ -75,9 +75,11 @@ older agent is installed, the command updates it, as agentd update does.`,
 		Flags: command.JSONFlags(true).With(opts.proxy.Flags()...).With(
 			command.String(&opts.plane, "plane", "", "the plane's `URL`"),
 			command.String(&opts.caPin, "ca-pin", "", "`sha256:HEX` of the plane's root key, as printed by planed init"),
-			command.String(&opts.artifactSigners, "artifact-signers", "", "`FILE` with the public keys that verify artifacts").SetAnywhere(&opts.artifactSignersSet),
+			command.String(&opts.artifactSigners, "artifact-signers", "",
+				"`FILE` with the public keys that verify artifacts").SetAnywhere(&opts.artifactSignersSet),
 			command.String(&opts.signers, "signers", "", "`FILE` with the public keys that verify orders and changes to the plane's URL or trust roots"),
-			command.String(&opts.initialSigners, "initial-signers", "", "like --signers, but `FILE` is used only if the machine is not admitted yet and --signers is not given"),
+			command.String(&opts.initialSigners, "initial-signers", "",
+				"like --signers, but `FILE` is used only if the machine is not admitted yet and --signers is not given"),
 			command.String(&opts.gateTokenFile, "gate-token-file", "", "private `FILE` with the gate token, if the plane requires one"),
 			command.String(&opts.admission, "admission", "", "private `FILE` from fleet admit; the machine joins without a code"),
 			command.String(&opts.image, "image", "", "`DIR` of the first-boot service; the machine requests approval with its serial number"),
@@ -273,7 +275,8 @@ func (e *enrolling) bundle() (*enroll.Bundle, error) {
 	file := e.artifactSigners()
 	b, err := artifact.ReadFile(file, maxKeyFile)
 	if errors.Is(err, fs.ErrNotExist) && !e.opts.artifactSignersSet {
-		return nil, fault.Usagef("--artifact-signers FILE is required").WithHint("copy the public key that verifies this artifact to the machine, such as artifact-sign.pub")
+		return nil, fault.Usagef("--artifact-signers FILE is required").
+			WithHint("copy the public key that verifies this artifact to the machine, such as artifact-sign.pub")
 	}
 	if err != nil {
 		return nil, fmt.Errorf("cannot read the artifact signers: %w", err)
@@ -415,7 +418,8 @@ func (e *enrolling) startService(ctx context.Context) error {
 		if ctx.Err() != nil {
 			return ctx.Err()
 		}
-		return fault.New(fault.Failure, "service_failed", "the machine is admitted, but its service cannot be registered: %s", strings.TrimSpace(said+" "+err.Error())).
+		return fault.New(fault.Failure, "service_failed",
+			"the machine is admitted, but its service cannot be registered: %s", strings.TrimSpace(said+" "+err.Error())).
 			WithHint("run the same command again to finish; no second approval is needed")
 	}
 	var reg wire.Registered

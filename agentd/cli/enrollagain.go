@@ -67,6 +67,7 @@ func (e *enrolling) goneFromPlane(ctx context.Context, machine, roots string) (b
 	case e.opts.replace:
 		return true, nil
 	}
-	return false, fault.New(fault.Refused, "credential_lives", "this machine is already admitted as %s at a plane with the same URL but a different root certificate", machine).
+	return false, fault.New(fault.Refused, "credential_lives",
+		"this machine is already admitted as %s at a plane with the same URL but a different root certificate", machine).
 		WithHint("if the plane was set up again from scratch, run the same command with --replace")
 }

@@ -20,7 +20,9 @@ import (
 
 // askAsCopy waits for approval as a copy of a disk image. The directory of --image belongs to the first-boot service, which
 // removes it when the machine has joined.
-func (e *enrolling) askAsCopy(ctx context.Context, p enroll.ImagePlane, roots string, gate *wire.CredentialGate, installation secret.Text) (enroll.Approved, error) {
+func (e *enrolling) askAsCopy(
+	ctx context.Context, p enroll.ImagePlane, roots string, gate *wire.CredentialGate, installation secret.Text,
+) (enroll.Approved, error) {
 	var files [3][]byte
 	for i, name := range []string{"image-key", "serial", "model"} {
 		var err error

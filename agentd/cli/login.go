@@ -47,7 +47,8 @@ the shell in which you run this command. fleet runs it once per SSH connection.`
 					_, err = c.Stdout.Println(minted.Token)
 					return err
 				}
-				if st, missing := os.Stat(filepath.Join(d.Runtime, agentpath.RestartingFile)); missing != nil || time.Since(st.ModTime()).Abs() > restartTimeout {
+				if st, missing := os.Stat(filepath.Join(d.Runtime, agentpath.RestartingFile)); missing != nil ||
+					time.Since(st.ModTime()).Abs() > restartTimeout {
 					return err
 				}
 				select {

@@ -57,5 +57,6 @@ func requireThisHost(data string, adopt bool) error {
 
 func errOtherHost(data string) *fault.Error {
 	return fault.New(fault.Failure, "other_host", "the installation in %s belongs to another host that shares this home directory", data).
-		WithHint("if this host replaces the other one, take over the installation with: %s start --adopt", command.Quote(filepath.Join(data, agentpath.CurrentLink, "agentd")))
+		WithHint("if this host replaces the other one, take over the installation with: %s start --adopt",
+			command.Quote(filepath.Join(data, agentpath.CurrentLink, "agentd")))
 }

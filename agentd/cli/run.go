@@ -41,8 +41,9 @@ func runCommand(version string) *command.Command {
 	return &command.Command{Name: "run", Summary: "run the agent in the foreground, as service managers do",
 		Help: "If a user stopped the agent with `agentd stop`, this command exits immediately with code 0.\n" +
 			"SIGTERM stops the agent. SIGHUP reloads its credential files.",
-		Flags: command.Flags{command.String(&opts.listen, "listen", "", "also serve the API at `ADDR` on the loopback interface (default: the address from fleet install --listen)")},
-		Run:   func(ctx context.Context, c *command.Call) error { return run(ctx, c, opts, version) }}
+		Flags: command.Flags{command.String(&opts.listen, "listen", "",
+			"also serve the API at `ADDR` on the loopback interface (default: the address from fleet install --listen)")},
+		Run: func(ctx context.Context, c *command.Call) error { return run(ctx, c, opts, version) }}
 }
 
 func run(ctx context.Context, c *command.Call, opts runOptions, version string) error {

@@ -39,7 +39,15 @@ func signersCommand() *command.Command {
 			{Name: "add", Summary: "add public keys from standard input, one per line",
 				Flags: add.narrowing.Flags().With(numberFlag(&add.number)),
 				Run:   inDirs(add.run)},
-			{Name: "rm", Args: "FINGERPRINT…", Summary: "remove keys", Min: 1, Max: -1, Flags: command.Flags{numberFlag(&remove.number)}, Run: inDirs(remove.run)},
+			{
+				Name:    "rm",
+				Args:    "FINGERPRINT…",
+				Summary: "remove keys",
+				Min:     1,
+				Max:     -1,
+				Flags:   command.Flags{numberFlag(&remove.number)},
+				Run:     inDirs(remove.run),
+			},
 			signersSyncCommand(),
 			{Name: "show", Summary: "print the team's signed member lists, for fleet team merge", Hidden: true, Run: inDirs(showChain)},
 			{Name: "pin", Summary: "print the pin of the current member list, for fleet team sync", Hidden: true, Run: inDirs(printPin)},
@@ -114,7 +122,8 @@ func refuseHiddenWidening(data string, keys []wire.Signer) error {
 	for _, key := range keys {
 		old, _ := signerfile.Find(have, key.Fingerprint)
 		if old.Confined() && !key.Confined() && key.Kind() != wire.SignerFull {
-			return fault.New(fault.Refused, "would_widen", "cannot give limited key %s permission to run any command; pass --allow and --allow-script again, or remove the key first", key.Fingerprint)
+			return fault.New(fault.Refused, "would_widen",
+				"cannot give limited key %s permission to run any command; pass --allow and --allow-script again, or remove the key first", key.Fingerprint)
 		}
 	}
 	return nil

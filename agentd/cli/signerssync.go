@@ -66,7 +66,8 @@ func (opts *signersSyncOptions) run(ctx context.Context, c *command.Call) error 
 		return errors.Join(err, loginsErr)
 	})
 	if errors.Is(err, signerfile.ErrOlderList) {
-		return fault.New(fault.Refused, "team_list_older", "%w", err).WithHint("update your copy of the team directory; if the removal was lost in a merge, repeat it with fleet team rm")
+		return fault.New(fault.Refused, "team_list_older", "%w", err).
+			WithHint("update your copy of the team directory; if the removal was lost in a merge, repeat it with fleet team rm")
 	}
 	if teamlist.IsForeign(err) {
 		return fault.New(fault.Refused, "team_list_foreign", "%w", err).
@@ -98,7 +99,8 @@ func syncLogins(data, path string, list signerfile.TeamList) (changed bool, err 
 		return err
 	})
 	if err == nil && len(result.Former) > 0 {
-		err = fault.New(fault.Refused, "former_key_logs_in", "the signers now match the team, but %s still allows a removed key to log in: %s", path, strings.Join(result.Former, ", ")).
+		err = fault.New(fault.Refused, "former_key_logs_in",
+			"the signers now match the team, but %s still allows a removed key to log in: %s", path, strings.Join(result.Former, ", ")).
 			WithHint("remove the key from that file, or let fleet do it: fleet team sync --authorized-keys")
 	}
 	return result.Changed, err

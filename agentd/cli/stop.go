@@ -162,7 +162,8 @@ func errStopped() error {
 
 // repairHint returns the hint for a service that does not start the agent.
 func repairHint(d agentpath.Dirs) string {
-	return cmp.Or(servicestate.Read(d.Data).OverwriteHint(os.ReadFile), "to repair the service, run a bundle from fleet artifact bundle on the machine, or run: fleet update MACHINE")
+	return cmp.Or(servicestate.Read(d.Data).OverwriteHint(os.ReadFile),
+		"to repair the service, run a bundle from fleet artifact bundle on the machine, or run: fleet update MACHINE")
 }
 
 // serviceStartCommand returns the command that starts the service, or nil if it is unknown. If the service record has

@@ -97,7 +97,8 @@ func (opts *uninstallOptions) uninstall(ctx context.Context, c *command.Call, d 
 		c.Stdout.Println(words)
 		noteTeamLogins(c, authorizedkeys.Path(account.Current(ctx).Home))
 		if machine != "" && !asOrder { // the sender of an order deletes the machine
-			c.Notef("unless this disk is a copy of a machine that is still running, delete the machine at the plane from your workstation: fleet delete %s", machine)
+			c.Notef("unless this disk is a copy of a machine that is still running, delete the machine at the plane from your workstation: fleet delete %s",
+				machine)
 		}
 		return nil
 	})

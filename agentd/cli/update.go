@@ -56,7 +56,8 @@ func (opts *updateOptions) run(ctx context.Context, c *command.Call, d agentpath
 	if err := opts.losses.Check(); err != nil {
 		return err
 	}
-	args := append(opts.losses.Args(), "--artifact-signers", filepath.Join(d.Data, enroll.SignersFile), "--overwrite-service-files="+strconv.FormatBool(opts.overwrite),
+	args := append(opts.losses.Args(), "--artifact-signers", filepath.Join(d.Data, enroll.SignersFile),
+		"--overwrite-service-files="+strconv.FormatBool(opts.overwrite),
 		"--signed-by", opts.signedBy, "--no-downgrade="+strconv.FormatBool(opts.noDowngrade), "--stay-up", opts.stayUp.String(), "update", c.Arg(0))
 	if opts.now {
 		args = slices.Insert(args, 0, "--now")
@@ -139,7 +140,8 @@ func (e *enrolling) settleVersion(ctx context.Context, b *enroll.Bundle) error {
 	if e.isNewer(b) || sameFile(current, artifact.VersionDir(e.dirs.Data, b.ID)) {
 		return e.update(ctx, b)
 	}
-	e.Notef("the agent keeps version %s, because the bundle's version %s is not newer; to install the bundle anyway, run agentd update BUNDLE", e.current(), artifact.ContentsIn(b.Dir))
+	e.Notef("the agent keeps version %s, because the bundle's version %s is not newer; to install the bundle anyway, run agentd update BUNDLE",
+		e.current(), artifact.ContentsIn(b.Dir))
 	return nil
 }
 

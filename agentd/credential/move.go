@@ -362,7 +362,8 @@ func (s *Store) decide(ctx context.Context, loaded, next Plane, m *wire.Material
 				return false, err // the trial was interrupted; the next call repeats it
 			}
 			s.backOff(m.Kind)
-			return false, errors.Join(s.refusedStatement(fmt.Errorf("version %d of the signed %s statement did not work and was rolled back: %w", m.Version, m.Kind, err)), s.drop())
+			return false, errors.Join(
+				s.refusedStatement(fmt.Errorf("version %d of the signed %s statement did not work and was rolled back: %w", m.Version, m.Kind, err)), s.drop())
 		}
 	}
 	if err := s.keep(loaded, m); err != nil {

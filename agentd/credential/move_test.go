@@ -207,10 +207,11 @@ func TestInvalidStatementsChangeNothing(t *testing.T) { // R26, R37
 			before := d.now[PlaneFile].data
 			c, _ := s.Present()
 			kind := m.Kind
-			moved, err := s.AdvancePlane(t.Context(), statements{kind: m}, c, wants(kind, max(m.Version, 1)), func(context.Context, Plane, *wire.Material) error {
-				t.Error("it was tried")
-				return nil
-			})
+			moved, err := s.AdvancePlane(t.Context(), statements{kind: m},
+				c, wants(kind, max(m.Version, 1)), func(context.Context, Plane, *wire.Material) error {
+					t.Error("it was tried")
+					return nil
+				})
 			if name == "older" { // the plane cannot ask for version 0, so the test calls s.move directly
 				moved, err = s.move(t.Context(), m, works)
 			}
@@ -231,7 +232,8 @@ func TestInvalidStatementsChangeNothing(t *testing.T) { // R26, R37
 		s, d := movable(t, dana)
 		c, _ := s.Present()
 		setSigners(d, gone)
-		if moved, err := s.AdvancePlane(t.Context(), statements{wire.MaterialURL: sign(good)}, c, wants(wire.MaterialURL, 2), works); moved || !errors.Is(err, artifact.ErrUntrusted) {
+		if moved, err := s.AdvancePlane(t.Context(), statements{wire.MaterialURL: sign(good)},
+			c, wants(wire.MaterialURL, 2), works); moved || !errors.Is(err, artifact.ErrUntrusted) {
 			t.Fatalf("AdvancePlane: got moved %v, error %v; want moved = false and artifact.ErrUntrusted", moved, err)
 		}
 		setSigners(d)

@@ -479,7 +479,8 @@ func TestInstallNeverReplacesWorkingCredential(t *testing.T) { // R6
 	if !s.Status().Revoked {
 		t.Fatal("not revoked")
 	}
-	if got, err := s.Install(other(doc, func(c *wire.Credential) { c.Machine = wire.NewMachineID() }), false); got != Replaced || err != nil || s.Status().Revoked {
+	if got, err := s.Install(other(doc, func(c *wire.Credential) { c.Machine = wire.NewMachineID() }), false); got != Replaced ||
+		err != nil || s.Status().Revoked {
 		t.Fatalf("Install: got %v, error %v, %v; want the credential replaced and not revoked", got, err, s.Status())
 	}
 }

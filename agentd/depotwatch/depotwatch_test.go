@@ -94,7 +94,8 @@ func TestWarningBeginsAndEndsByItself(t *testing.T) { // R45
 			m := failingFor(t, c.depotDown, c.planeDown)
 			time.Sleep(c.after)
 			if m.changes.Load() != c.changes || m.probes.Load() > c.mostProbes {
-				t.Errorf("%s: the warning changed %d times, with %d probes; want %d, with at most %d", name, m.changes.Load(), m.probes.Load(), c.changes, c.mostProbes)
+				t.Errorf("%s: the warning changed %d times, with %d probes; want %d, with at most %d",
+					name, m.changes.Load(), m.probes.Load(), c.changes, c.mostProbes)
 			}
 		})
 	}

@@ -33,7 +33,10 @@ func TestNoSecretInArgvEnvironmentOrLog(t *testing.T) { // R1, R31, R39
 		t.Fatal(err)
 	}
 	c := m.client()
-	s, err := c.Create(ctx(t), wire.SessionRequest{Argv: []string{"sh", "-c", "sleep 1000; : argument-of-mine"}, Env: map[string]string{"PRIVATE": "value-of-mine"}})
+	s, err := c.Create(ctx(t), wire.SessionRequest{
+		Argv: []string{"sh", "-c", "sleep 1000; : argument-of-mine"},
+		Env:  map[string]string{"PRIVATE": "value-of-mine"},
+	})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -81,7 +81,11 @@ func TestTerminalSession(t *testing.T) { // R34
 	done := make(chan error, 1)
 	go func() {
 		_, exit, err := m.client().Run(ctx(t), wire.SessionRequest{PTY: &wire.PTY{Term: "xterm-256color", Rows: 24, Cols: 80},
-			Argv: []string{"sh", "-c", `trap 'stty size' WINCH; trap 'echo interrupted; exit 9' INT; echo "$TERM"; read word; echo "word is $word"; while :; do sleep 0.05; done`}},
+			Argv: []string{
+				"sh",
+				"-c",
+				`trap 'stty size' WINCH; trap 'echo interrupted; exit 9' INT; echo "$TERM"; read word; echo "word is $word"; while :; do sleep 0.05; done`,
+			}},
 			agentclient.Attachment{Stdout: &out, Stdin: in, Sizes: sizes, Size: agentclient.Size{Rows: 24, Cols: 80}})
 		if err == nil && exit.Code != 9 {
 			err = fmt.Errorf("%+v", exit)

@@ -185,7 +185,9 @@ func BenchmarkStreamOutput(b *testing.B) {
 	b.SetBytes(size)
 	for b.Loop() {
 		var out counting
-		_, exit, err := c.Run(b.Context(), wire.SessionRequest{Argv: []string{"head", "-c", strconv.Itoa(size), "/dev/zero"}}, agentclient.Attachment{Stdout: &out})
+		_, exit, err := c.Run(b.Context(), wire.SessionRequest{
+			Argv: []string{"head", "-c", strconv.Itoa(size), "/dev/zero"},
+		}, agentclient.Attachment{Stdout: &out})
 		if err != nil || exit.Code != 0 || out != size {
 			b.Fatalf("Run: got exit %+v, error %v, output %v; want exit code 0, output %v and no error", exit, err, out, size)
 		}

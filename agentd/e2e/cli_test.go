@@ -124,7 +124,11 @@ func TestExecCommand(t *testing.T) { // R33, R34
 		{args: []string{"exec", "box", "--", "cat"}, stdin: "not passed on"},
 		{args: []string{"exec", "-i", "box", "--", "cat"}, stdin: "passed on", out: "passed on"},
 		{args: []string{"exec", "box", "--env", "A=1,2 ", "--env-file", env, "--", "sh", "-c", `echo "$A|$FROM_FILE"`}, out: "1,2 |a b=c\n"},
-		{args: []string{"exec", "box", "--", "kill -9 me"}, errOut: "fleet: box: kill -9 me: executable file not found in $PATH\nhint: fleet runs the command without a shell; to use one:\n      fleet exec box -- sh -c 'kill -9 me'\n", exit: 127},
+		{
+			args:   []string{"exec", "box", "--", "kill -9 me"},
+			errOut: "fleet: box: kill -9 me: executable file not found in $PATH\nhint: fleet runs the command without a shell; to use one:\n      fleet exec box -- sh -c 'kill -9 me'\n",
+			exit:   127,
+		},
 		{args: []string{"exec", "box", "--", "sh", "-c", "kill -9 $$"}, exit: 137},
 		{args: []string{"exec", "box", "--dir", "", "--", "pwd"}, errOut: "fleet: --dir is empty\n", exit: 2},
 		{args: []string{"exec", "box", "-w", "none", "--", "true"}, errOut: "fleet: no workspace named \"none\"\n", exit: 255},
@@ -155,7 +159,8 @@ func TestExecEndsWithFullOutputPipe(t *testing.T) { // R34
 		done := make(chan struct{})
 		go func() {
 			if _, err := io.ReadFull(read, make([]byte, 1)); err == nil {
-				for _, sig := range []os.Signal{os.Interrupt, syscall.SIGTERM} { // two different signals, because an immediate repeat of one signal would count only once
+				for _, sig := range []os.Signal{os.Interrupt,
+					syscall.SIGTERM} { // two different signals, because an immediate repeat of one signal would count only once
 					select {
 					case c <- sig:
 					case <-done:
@@ -223,13 +228,15 @@ func TestSessionCommands(t *testing.T) { // R34
 		t.Fatalf(`fleet sessions box: got exit %v, stdout %q; want exit 0 and stdout containing " task       echo ended\n"`, exit, out)
 	}
 	out, _, exit = m.fleet("", "sessions", "box", "--running")
-	if exit != 0 || !strings.Contains(out, id+"  running") || !strings.Contains(out, "sh -c 'echo one; sleep 1000; echo two'") || strings.Contains(out, "ended") {
+	if exit != 0 || !strings.Contains(out, id+"  running") ||
+		!strings.Contains(out, "sh -c 'echo one; sleep 1000; echo two'") || strings.Contains(out, "ended") {
 		t.Fatal(exit, out)
 	}
 	if _, _, exit = m.fleet("", "drain", "box", "--wait", "--timeout", "1s"); exit != 8 {
 		t.Fatalf("exit %d after the timeout of a drain", exit)
 	}
-	if _, errOut, exit = m.fleet("", "exec", "box", "--", "true"); exit != 255 || !strings.Contains(errOut, "draining") || !strings.Contains(errOut, "fleet undrain box\n") {
+	if _, errOut, exit = m.fleet("", "exec", "box", "--", "true"); exit != 255 ||
+		!strings.Contains(errOut, "draining") || !strings.Contains(errOut, "fleet undrain box\n") {
 		t.Fatalf(`fleet exec box -- true: got exit %v, stderr %q; want exit 255, stderr containing "draining" and "fleet undrain box\n"`, exit, errOut)
 	}
 	if _, errOut, exit = m.fleet("", "kill", "box", id, "--signal", "KILL"); exit != 0 {
@@ -253,7 +260,11 @@ func TestRestartStopAndStartCommands(t *testing.T) { // R29
 	t.Parallel()
 	m, p, _ := installed(t)
 	b, _ := json.Marshal(wire.ServiceRecord{Schema: wire.SchemaService, Manager: "plain",
-		Start: []string{"sh", "-c", fmt.Sprintf("nohup %s/current/agentd run --data %s --runtime %s >/dev/null 2>&1 & echo $! >%s/pid", m.data, m.data, m.run, m.root)}})
+		Start: []string{
+			"sh",
+			"-c",
+			fmt.Sprintf("nohup %s/current/agentd run --data %s --runtime %s >/dev/null 2>&1 & echo $! >%s/pid", m.data, m.data, m.run, m.root),
+		}})
 	if err := os.WriteFile(m.data+"/service.json", b, 0o600); err != nil {
 		t.Fatal(err)
 	}

@@ -60,7 +60,12 @@ func TestCopyShowsProgressOnTerminal(t *testing.T) {
 		ended := make(chan int, 1)
 		go func() {
 			ended <- app.Main(strings.Fields("fleet cp "+strings.ReplaceAll(x.args, "DIR", dir)),
-				command.IO{Stdin: strings.NewReader(""), Stdout: io.Discard, Stderr: tty, Getenv: func(k string) string { return map[string]string{"TERM": "xterm"}[k] }})
+				command.IO{
+					Stdin:  strings.NewReader(""),
+					Stdout: io.Discard,
+					Stderr: tty,
+					Getenv: func(k string) string { return map[string]string{"TERM": "xterm"}[k] },
+				})
 		}()
 		<-dialer.paused
 		line := regexp.MustCompile(x.shows)

@@ -73,7 +73,8 @@ func TestCopyCommand(t *testing.T) {
 	}
 	out, _, exit := m.fleet("", "cp", "-r", "--json", "box:"+dir+"/src", dir+"/t3")
 	var doc wire.Copy
-	if err := json.Unmarshal([]byte(out), &doc); err != nil || exit != 0 || doc.Files != 3 || doc.Directories != 3 || doc.Symlinks != 1 || doc.Bytes != 3000004 {
+	if err := json.Unmarshal([]byte(out), &doc); err != nil || exit != 0 || doc.Files != 3 ||
+		doc.Directories != 3 || doc.Symlinks != 1 || doc.Bytes != 3000004 {
 		t.Errorf("exit %d: %v: %s", exit, err, out)
 	}
 }

@@ -41,7 +41,8 @@ func TestInstalledSecretIsReplacedAfterFirstCheck(t *testing.T) { // R1, R20
 			break
 		}
 	}
-	if first.Mark.Seq != 1 || first.Mark.Mark != "" || first.Body.Version != "1.2.3" || first.Body.Readiness != nil || first.Body.Lifecycle.State != wire.SaidRunning {
+	if first.Mark.Seq != 1 || first.Mark.Mark != "" || first.Body.Version != "1.2.3" ||
+		first.Body.Readiness != nil || first.Body.Lifecycle.State != wire.SaidRunning {
 		t.Fatalf("first check-in: got %+v, want sequence 1, no mark, version 1.2.3, running and no readiness", first)
 	}
 	p.Await(t, "an echoed mark", func(s seen) bool { return s.Mark.Seq == 3 && s.Mark.Mark == "m2" }) // R28

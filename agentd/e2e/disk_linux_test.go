@@ -132,7 +132,9 @@ func TestLastOutputArrivesAfterCommandFilledDisk(t *testing.T) { // R34
 	m.install(doc)
 	m.start()
 	var out bytes.Buffer
-	_, exit, err := m.client().Run(ctx(t), wire.SessionRequest{Argv: []string{"sh", "-c", `cat /dev/zero >"$0" 2>/dev/null; echo build failed; exit 3`, m.data + "/filler"}}, agentclient.Attachment{Stdout: &out})
+	_, exit, err := m.client().Run(ctx(t), wire.SessionRequest{
+		Argv: []string{"sh", "-c", `cat /dev/zero >"$0" 2>/dev/null; echo build failed; exit 3`, m.data + "/filler"},
+	}, agentclient.Attachment{Stdout: &out})
 	if err != nil || exit.Code != 3 || out.String() != "build failed\n" {
 		t.Errorf(`Run: got exit %+v, error %v, output %q; want exit code 3, output "build failed\n" and no error`, exit, err, &out)
 	}

@@ -182,7 +182,8 @@ func TestInterruptedWriteKeepsOldFile(t *testing.T) {
 	}
 	c := m.client()
 	broken := errors.New("input failed")
-	if _, err := c.Write(ctx(t), file, agentclient.Put{}, io.MultiReader(strings.NewReader(strings.Repeat("new", 100_000)), readerFunc(func([]byte) (int, error) { return 0, broken }))); !errors.Is(err, broken) {
+	if _, err := c.Write(ctx(t), file, agentclient.Put{}, io.MultiReader(strings.NewReader(strings.Repeat("new", 100_000)),
+		readerFunc(func([]byte) (int, error) { return 0, broken }))); !errors.Is(err, broken) {
 		t.Errorf("Write: got %v, want error %v", err, broken)
 	}
 	m.waitFor("the temporary file to be removed", func() bool { l, _ := filepath.Glob(m.root + "/.fleet-tmp-*"); return len(l) == 0 })

@@ -28,7 +28,8 @@ func TestForwardToAgentNeedsCallersToken(t *testing.T) { // R24, R31
 
 	for name, stdin := range map[string]string{"no token": "", "an empty token": "\n", "a short token": strings.Repeat("x", 31) + "\n",
 		"a token with spaces": strings.Repeat("x ", 32) + "\n", "a long token": strings.Repeat("x", 300) + "\n"} {
-		if out, words, exit := m.fleet(stdin, "forward", "box", "0:agent"); exit != 2 || out != "" || !strings.Contains(words, "token") || strings.Contains(words, "xxx") {
+		if out, words, exit := m.fleet(stdin, "forward", "box", "0:agent"); exit != 2 ||
+			out != "" || !strings.Contains(words, "token") || strings.Contains(words, "xxx") {
 			t.Errorf("%s: exit %d: %s%s", name, exit, out, words)
 		}
 	}
@@ -93,7 +94,8 @@ func TestForwardToAgentNeedsCallersToken(t *testing.T) { // R24, R31
 	}
 	// A checksum in a trailer is passed on and verified.
 	for sum, want := range map[string]int{fmt.Sprintf("%x", sha256.Sum256([]byte("whole"))): 2, strings.Repeat("0", 64): 4} {
-		req, err := http.NewRequestWithContext(ctx(t), "PUT", "http://"+doc.Listen+wire.PathFiles+url.PathEscape(m.root+"/file"), io.MultiReader(strings.NewReader("whole")))
+		req, err := http.NewRequestWithContext(ctx(t), "PUT",
+			"http://"+doc.Listen+wire.PathFiles+url.PathEscape(m.root+"/file"), io.MultiReader(strings.NewReader("whole")))
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -222,8 +222,15 @@ func TestForwardToInvalidTargetFails(t *testing.T) {
 	}
 	c := m.client()
 	for to, code := range map[string]string{
-		strconv.Itoa(outgoing.LocalAddr().(*net.TCPAddr).Port): wire.CodeNoListener, m.root + "/none": wire.CodeNoListener, m.root + "/file": wire.CodeNoListener,
-		"/" + strings.Repeat("x", 200): wire.CodeNoListener, "": wire.CodeBadRequest, "0": wire.CodeBadRequest, "99999": wire.CodeBadRequest, l.Addr().String(): wire.CodeBadRequest, "@abstract": wire.CodeBadRequest,
+		strconv.Itoa(outgoing.LocalAddr().(*net.TCPAddr).Port): wire.CodeNoListener,
+		m.root + "/none":               wire.CodeNoListener,
+		m.root + "/file":               wire.CodeNoListener,
+		"/" + strings.Repeat("x", 200): wire.CodeNoListener,
+		"":                             wire.CodeBadRequest,
+		"0":                            wire.CodeBadRequest,
+		"99999":                        wire.CodeBadRequest,
+		l.Addr().String():              wire.CodeBadRequest,
+		"@abstract":                    wire.CodeBadRequest,
 	} {
 		conn, err := c.Forward(ctx(t), to)
 		if err == nil {

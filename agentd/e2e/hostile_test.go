@@ -36,7 +36,15 @@ func TestHostilePlaneCannotRedirectChecks(t *testing.T) { // R27
 			return // this request only tests the connection
 		}
 		checks.Add(1)
-		json.NewEncoder(w).Encode(wire.CheckAnswer{Machine: doc.Machine, Generation: 2, IntervalS: 1, MinGapS: 0.1, TestFloorS: 0.1, Mark: "m", PlaneTime: time.Now()})
+		json.NewEncoder(w).Encode(wire.CheckAnswer{
+			Machine:    doc.Machine,
+			Generation: 2,
+			IntervalS:  1,
+			MinGapS:    0.1,
+			TestFloorS: 0.1,
+			Mark:       "m",
+			PlaneTime:  time.Now(),
+		})
 	}))
 	mutual.TLS = p.TLS()
 	mutual.TLS.ClientAuth = tls.RequireAnyClientCert

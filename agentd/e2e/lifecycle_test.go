@@ -48,7 +48,12 @@ func TestOnlyStartRemovesLatch(t *testing.T) { // R11, R12, R29
 	svc := wire.ServiceRecord{Schema: wire.SchemaService, Scope: "user", Manager: "plain", DataDir: m.data, RuntimeDir: m.run,
 		// The first run of this command only creates the directory "ignored" and starts nothing. This simulates a
 		// service manager that has not yet noticed that the agent has exited.
-		Start: []string{"sh", "-c", fmt.Sprintf("mkdir %[3]s/ignored && exit; nohup %[1]s/current/agentd run --data %[1]s --runtime %[2]s >/dev/null 2>&1 & echo $! >%[3]s/pid", m.data, m.run, m.root)}}
+		Start: []string{
+			"sh",
+			"-c",
+			fmt.Sprintf("mkdir %[3]s/ignored && exit; nohup %[1]s/current/agentd run --data %[1]s --runtime %[2]s >/dev/null 2>&1 & echo $! >%[3]s/pid",
+				m.data, m.run, m.root),
+		}}
 	b, _ := json.Marshal(svc)
 	if err := os.WriteFile(m.data+"/service.json", b, 0o600); err != nil {
 		t.Fatal(err)

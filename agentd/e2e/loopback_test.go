@@ -104,7 +104,8 @@ func checkTokenRequired(t *testing.T, port, tok string) {
 func TestAgentRefusesOtherListenAddresses(t *testing.T) {
 	t.Parallel()
 	m, p, _ := installed(t)
-	for _, addr := range []string{"0.0.0.0:0", "[::]:0", ":0", "localhost:0", "[::ffff:127.0.0.1]:0", "192.0.2.1:0", "127.0.0.1", "127.1:0", "[::1%lo]:0", "2130706433:0", "*:0"} {
+	for _, addr := range []string{"0.0.0.0:0", "[::]:0", ":0", "localhost:0", "[::ffff:127.0.0.1]:0",
+		"192.0.2.1:0", "127.0.0.1", "127.1:0", "[::1%lo]:0", "2130706433:0", "*:0"} {
 		if _, words, exit := m.agentd("", "run", "--listen", addr); exit != 2 || !strings.Contains(words, "loopback") {
 			t.Errorf("agentd run --listen %s: exit %d: %s", addr, exit, words)
 		}

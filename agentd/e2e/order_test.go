@@ -299,7 +299,8 @@ func TestNothingRunsBesideOrderThatMustRunAlone(t *testing.T) { // R38
 	// The order continues after agentd was killed, and must still run alone.
 	m.kill()
 	m.start()
-	if _, err := m.client().Create(ctx(t), wire.SessionRequest{Argv: []string{"true"}}); err == nil || !strings.Contains(err.Error(), "order upgrade needs exclusive use") {
+	if _, err := m.client().Create(ctx(t), wire.SessionRequest{Argv: []string{"true"}}); err == nil ||
+		!strings.Contains(err.Error(), "order upgrade needs exclusive use") {
 		t.Errorf("a session beside the order: %v", err)
 	}
 	if err := os.WriteFile(stop, nil, 0o600); err != nil {

@@ -15,7 +15,8 @@ func TestOrderForCheckoutWithOtherOriginIsRefusedAsFailed(t *testing.T) {
 	m, p, key := withOrders(t)
 	git := func(dir string, args ...string) {
 		t.Helper()
-		if out, err := exec.Command("git", append([]string{"-C", dir, "-c", "user.name=dana", "-c", "user.email=dana@example.org"}, args...)...).CombinedOutput(); err != nil {
+		if out, err := exec.Command("git", append([]string{"-C", dir, "-c", "user.name=dana", "-c", "user.email=dana@example.org"}, args...)...).
+			CombinedOutput(); err != nil {
 			t.Fatalf("git %v: %v: %s", args, err, out)
 		}
 	}

@@ -236,7 +236,8 @@ func TestDrainAndRemovedKeyHoldNeitherUndoNorVerification(t *testing.T) { // R47
 	c.awaitFile("began")
 	c.kill()
 	c.killSessionHosts()
-	if err := errors.Join(os.WriteFile(filepath.Join(c.data, agentpath.DrainFile), nil, 0o600), os.Remove(filepath.Join(c.data, agentpath.OrderSignersFile))); err != nil {
+	if err := errors.Join(os.WriteFile(filepath.Join(c.data, agentpath.DrainFile), nil, 0o600),
+		os.Remove(filepath.Join(c.data, agentpath.OrderSignersFile))); err != nil {
 		t.Fatal(err)
 	}
 	c.start()
@@ -256,7 +257,8 @@ func TestVersionWithoutPhasesIsRefusedUntilOrderEnds(t *testing.T) { // R47
 	}
 	c.send("touch began; until test -e go; do sleep 0.1; done", "true", "true", nil)
 	c.awaitFile("began")
-	if _, err := c.client().Update(ctx(t), wire.UpdateRequest{Artifact: version, BesideSessions: true}); err == nil || !strings.Contains(err.Error(), "a multi-phase order is still in progress") {
+	if _, err := c.client().Update(ctx(t), wire.UpdateRequest{Artifact: version, BesideSessions: true}); err == nil ||
+		!strings.Contains(err.Error(), "a multi-phase order is still in progress") {
 		t.Errorf("the rollback returns %v", err)
 	}
 	os.WriteFile(c.work+"/go", nil, 0o600)

@@ -25,7 +25,8 @@ func TestScriptsAndVariablesAsPeopleSaveThem(t *testing.T) {
 		if _, errOut, exit := m.fleet("", "workspace", "create", "box", workspace, "--prepare", script); exit != 0 {
 			t.Fatalf("%s: fleet workspace create box: got exit %v, stderr %s; want exit 0", name, exit, errOut)
 		}
-		if out, errOut, _ := m.fleet(saved.Forms("A=é\nexport\tB='2' #\n")[name], "exec", "box", "--env-file", "-", "-w", workspace, "--", "cat", "build/out"); out != "é|'2' #\n" {
+		if out, errOut, _ := m.fleet(saved.Forms("A=é\nexport\tB='2' #\n")[name], "exec",
+			"box", "--env-file", "-", "-w", workspace, "--", "cat", "build/out"); out != "é|'2' #\n" {
 			t.Errorf(`%s: fleet exec box --env-file -: got stdout %q, stderr %s; want stdout "é|'2' #\n"`, name, out, errOut)
 		}
 	}
@@ -33,7 +34,8 @@ func TestScriptsAndVariablesAsPeopleSaveThem(t *testing.T) {
 		t.Errorf("want the unchanged Latin-1 value, got %q %s", out, errOut)
 	}
 	for _, flag := range []string{"--prepare", "--env-file"} {
-		if _, errOut, exit := m.fleet("# caf\xe9\nA=caf\xe9\n", "workspace", "create", "box", "latin"+flag[1:], flag, "-"); exit != 0 || !strings.Contains(errOut, "is not UTF-8 text") {
+		if _, errOut, exit := m.fleet("# caf\xe9\nA=caf\xe9\n", "workspace", "create", "box",
+			"latin"+flag[1:], flag, "-"); exit != 0 || !strings.Contains(errOut, "is not UTF-8 text") {
 			t.Errorf("%s in Latin-1: exit %d, %s", flag, exit, errOut)
 		}
 	}

@@ -48,7 +48,12 @@ func TestUnusualCommandsEndNormally(t *testing.T) { // R34
 		code   int
 	}{
 		{name: "a mebibyte of environment", script: `printf %s "$BIG0$BIG1$BIG2$BIG3$BIG4$BIG5$BIG6$BIG7$BIG8$BIG9" | wc -c`, env: big, out: "1000000\n"},
-		{name: "variables with invalid UTF-8", script: `printf %s "$ODD"`, env: map[string]string{"ODD": "\xff\xc0\xaf\xed\xa0\x80"}, out: "\xff\xc0\xaf\xed\xa0\x80"},
+		{
+			name:   "variables with invalid UTF-8",
+			script: `printf %s "$ODD"`,
+			env:    map[string]string{"ODD": "\xff\xc0\xaf\xed\xa0\x80"},
+			out:    "\xff\xc0\xaf\xed\xa0\x80",
+		},
 		{name: "output with invalid UTF-8 and NUL bytes", script: `printf '\377\000\300\257'`, out: "\xff\x00\xc0\xaf"},
 		{name: "closed output", script: `echo before; exec >&- 2>&- <&-; exit 4`, out: "before\n", code: 4},
 		{name: "unread stdin", script: `echo here; exit 5`, stdin: &endless{}, out: "here\n", code: 5},
@@ -56,7 +61,8 @@ func TestUnusualCommandsEndNormally(t *testing.T) { // R34
 	} {
 		t.Run(x.name, func(t *testing.T) {
 			var out bytes.Buffer
-			_, exit, err := c.Run(ctx(t), wire.SessionRequest{Argv: []string{"sh", "-c", x.script}, Env: x.env}, agentclient.Attachment{Stdin: x.stdin, Stdout: &out})
+			_, exit, err := c.Run(ctx(t), wire.SessionRequest{Argv: []string{"sh", "-c", x.script}, Env: x.env},
+				agentclient.Attachment{Stdin: x.stdin, Stdout: &out})
 			if err != nil || exit.Code != x.code || exit.Gone || out.String() != x.out {
 				t.Errorf("Run: got exit %+v, error %v, output %.100q; want the exit code and output of this case", exit, err, out.String())
 			}
@@ -153,7 +159,9 @@ func TestBackgroundProcessDoesNotKeepSessionOpen(t *testing.T) { // R34
 	m, _, _ := installed(t)
 	m.start()
 	var out bytes.Buffer
-	_, exit, err := m.client().Run(ctx(t), wire.SessionRequest{Argv: []string{"sh", "-c", "setsid sleep 1000 & echo $!; exit 3"}}, agentclient.Attachment{Stdout: &out})
+	_, exit, err := m.client().Run(ctx(t), wire.SessionRequest{
+		Argv: []string{"sh", "-c", "setsid sleep 1000 & echo $!; exit 3"},
+	}, agentclient.Attachment{Stdout: &out})
 	if pid, perr := strconv.Atoi(strings.TrimSpace(out.String())); perr != nil {
 		t.Errorf("Atoi: got %q, want no perr", out.String())
 	} else {
@@ -172,7 +180,10 @@ func TestOutputOnDiskIsLimited(t *testing.T) { // R34
 	m.start()
 	c := m.client()
 	const limit, size = 4 << 20, 200 << 20
-	s, err := c.Create(ctx(t), wire.SessionRequest{Argv: []string{"head", "-c", fmt.Sprint(size), "/dev/zero"}, Spool: &wire.SpoolPolicy{LimitBytes: limit, Policy: wire.SpoolDropOldest}})
+	s, err := c.Create(ctx(t), wire.SessionRequest{
+		Argv:  []string{"head", "-c", fmt.Sprint(size), "/dev/zero"},
+		Spool: &wire.SpoolPolicy{LimitBytes: limit, Policy: wire.SpoolDropOldest},
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -200,7 +211,10 @@ func TestExitReportsResourceUsageAndCoreDump(t *testing.T) { // R34
 	t.Parallel()
 	m, _, _ := installed(t)
 	m.start()
-	_, exit, err := m.client().Run(ctx(t), wire.SessionRequest{Argv: []string{"sh", "-c", "ulimit -c unlimited; i=0; while [ $i -lt 20000 ]; do i=$((i+1)); done; kill -SEGV $$"}, Dir: m.root}, agentclient.Attachment{})
+	_, exit, err := m.client().Run(ctx(t), wire.SessionRequest{
+		Argv: []string{"sh", "-c", "ulimit -c unlimited; i=0; while [ $i -lt 20000 ]; do i=$((i+1)); done; kill -SEGV $$"},
+		Dir:  m.root,
+	}, agentclient.Attachment{})
 	if err != nil || exit.Signal != "SEGV" || exit.Code != 139 || exit.UserS+exit.SystemS <= 0 || exit.MaxRSS <= 0 {
 		t.Fatalf("Run: got exit %+v, error %v; want SIGSEGV, code 139 and resource usage", exit, err)
 	}

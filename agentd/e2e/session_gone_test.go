@@ -49,7 +49,8 @@ func TestKilledSessionHostLeavesWorkspaceUsable(t *testing.T) { // R34
 		return err == nil && one.State == wire.SessionGone
 	})
 	var out strings.Builder
-	if _, exit, err := c.Run(ctx(t), wire.SessionRequest{Workspace: "task", Argv: []string{"cat", "file"}}, agentclient.Attachment{Stdout: &out}); err != nil || exit.Code != 0 || out.String() != "work\n" {
+	if _, exit, err := c.Run(ctx(t), wire.SessionRequest{Workspace: "task", Argv: []string{"cat", "file"}},
+		agentclient.Attachment{Stdout: &out}); err != nil || exit.Code != 0 || out.String() != "work\n" {
 		t.Errorf(`Run: got exit %+v, error %v, output %q; want exit code 0, output "work\n" and no error`, exit, err, out.String())
 	}
 	if _, err := c.RemoveWorkspace(ctx(t), "task", wire.WorkspaceRemoval{}); err != nil {

@@ -82,7 +82,8 @@ func TestIdleSessionHostIsReplaced(t *testing.T) { // R34
 	run := func() {
 		t.Helper()
 		var out bytes.Buffer
-		if _, exit, err := c.Run(ctx(t), wire.SessionRequest{Argv: []string{"echo", "hello"}}, agentclient.Attachment{Stdout: &out}); err != nil || exit.Code != 0 || out.String() != "hello\n" {
+		if _, exit, err := c.Run(ctx(t), wire.SessionRequest{Argv: []string{"echo", "hello"}},
+			agentclient.Attachment{Stdout: &out}); err != nil || exit.Code != 0 || out.String() != "hello\n" {
 			t.Errorf(`Run: got exit %+v, error %v, output %q; want exit code 0, output "hello\n" and no error`, exit, err, out.String())
 		}
 	}

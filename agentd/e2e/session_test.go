@@ -115,7 +115,11 @@ func TestSessionHasLoginEnvironment(t *testing.T) {
 	m.env = append(m.env, "NOTIFY_SOCKET=@nowhere", "FLEET_SECRET_THING=x")
 	m.start()
 	var out bytes.Buffer
-	_, exit, err := m.client().Run(ctx(t), wire.SessionRequest{Argv: []string{"sh", "-c", "env; pwd; umask; ls -l /proc/self/fd | wc -l"}, Env: map[string]string{"ADDED": "yes=1"}, Dir: "/usr"}, agentclient.Attachment{Stdout: &out})
+	_, exit, err := m.client().Run(ctx(t), wire.SessionRequest{
+		Argv: []string{"sh", "-c", "env; pwd; umask; ls -l /proc/self/fd | wc -l"},
+		Env:  map[string]string{"ADDED": "yes=1"},
+		Dir:  "/usr",
+	}, agentclient.Attachment{Stdout: &out})
 	if err != nil || exit.Code != 0 {
 		t.Fatalf("Run: got exit %+v, error %v; want exit code 0 and no error", exit, err)
 	}
@@ -141,7 +145,11 @@ func TestTildeInDirectoryIsHome(t *testing.T) {
 	}
 	for _, workspace := range []string{"", "task"} {
 		for _, dir := range []string{"~", "~/."} {
-			_, exit, err := m.client().Run(ctx(t), wire.SessionRequest{Argv: []string{"sh", "-c", `[ . -ef "$HOME" ]`}, Dir: dir, Workspace: workspace}, agentclient.Attachment{})
+			_, exit, err := m.client().Run(ctx(t), wire.SessionRequest{
+				Argv:      []string{"sh", "-c", `[ . -ef "$HOME" ]`},
+				Dir:       dir,
+				Workspace: workspace,
+			}, agentclient.Attachment{})
 			if err != nil || exit.Code != 0 {
 				t.Errorf("%s in workspace %q: %+v, %v", dir, workspace, exit, err)
 			}
@@ -154,7 +162,10 @@ func TestSessionWithTerminal(t *testing.T) {
 	m, _, _ := installed(t)
 	m.start()
 	var out bytes.Buffer
-	_, exit, err := m.client().Run(ctx(t), wire.SessionRequest{Argv: []string{"sh", "-c", "stty size; tty; echo $TERM; read x; echo got $x"}, PTY: &wire.PTY{Term: "xterm", Rows: 33, Cols: 77}},
+	_, exit, err := m.client().Run(ctx(t), wire.SessionRequest{
+		Argv: []string{"sh", "-c", "stty size; tty; echo $TERM; read x; echo got $x"},
+		PTY:  &wire.PTY{Term: "xterm", Rows: 33, Cols: 77},
+	},
 		agentclient.Attachment{Stdout: &out, Stdin: strings.NewReader("typed\n"), Size: agentclient.Size{Rows: 33, Cols: 77}})
 	if err != nil || exit.Code != 0 {
 		t.Fatalf("Run: got exit %+v, error %v, output %q; want exit code 0 and no error", exit, err, out.String())

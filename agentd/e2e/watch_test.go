@@ -52,7 +52,8 @@ func TestWatchCommand(t *testing.T) { // R35
 		return len(p), nil
 	})
 	errOut, exit := m.fleetTo(act, cliTarget{m}, "", "file", "watch", "--json", "--initial", "box:"+dir)
-	if want := []string{"exists  a", "ready", "created  new", "renamed new a/\xff", "removed  a/\xff", "ended"}; !slices.Equal(got, want) || exit != fault.NotFound ||
+	if want := []string{"exists  a", "ready", "created  new", "renamed new a/\xff",
+		"removed  a/\xff", "ended"}; !slices.Equal(got, want) || exit != fault.NotFound ||
 		!strings.Contains(errOut, wire.CodeWatchGone) {
 		t.Errorf("%q, exit %d: %s", got, exit, errOut)
 	}

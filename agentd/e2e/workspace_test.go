@@ -85,7 +85,8 @@ func TestPreparingDefersUpdates(t *testing.T) { // R4
 	if s := m.status(); s.Workspaces != 1 || s.Sessions != 0 {
 		t.Errorf("%d workspaces, %d sessions", s.Workspaces, s.Sessions)
 	}
-	if _, err := m.client().Update(ctx(t), wire.UpdateRequest{Artifact: m.addVersion("a", "")}); fault.Of(err) == nil || fault.Of(err).Code != wire.CodeDeferred {
+	if _, err := m.client().Update(ctx(t), wire.UpdateRequest{Artifact: m.addVersion("a", "")}); fault.Of(err) == nil ||
+		fault.Of(err).Code != wire.CodeDeferred {
 		t.Errorf("an update during the preparation: %v", err)
 	}
 	if _, err := m.client().Drain(ctx(t)); err != nil {

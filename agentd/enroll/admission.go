@@ -55,7 +55,8 @@ func Join(ctx context.Context, p *plane.Client, file *join.Admission, r Request)
 		}
 		err := pauses.Wait(ctx)
 		if errors.Is(err, context.DeadlineExceeded) {
-			return nil, fault.New(fault.Unreachable, "plane_unreachable", "cannot join at %s: %w", file.Plane.URL, failure).WithHint("run the same command again")
+			return nil, fault.New(fault.Unreachable, "plane_unreachable", "cannot join at %s: %w", file.Plane.URL, failure).
+				WithHint("run the same command again")
 		}
 		if err != nil {
 			return nil, err
@@ -75,11 +76,14 @@ func finalRefusal(failure error, file *join.Admission) error {
 	switch {
 	case r.Code == wire.CodeBehind:
 		return fault.New(fault.Refused, "admission_used", "the admission of %s was already used", file.Name).
-			WithHint("each machine needs its own file from fleet admit; if you do not recognize the machine that used this one, run: fleet delete %s", file.Machine)
+			WithHint("each machine needs its own file from fleet admit; if you do not recognize the machine that used this one, run: fleet delete %s",
+				file.Machine)
 	case r.Code == wire.CodeRevoked:
-		return fault.New(fault.Refused, "admission_deleted", "the admission of %s was deleted", file.Name).WithHint("create a new admission file with fleet admit")
+		return fault.New(fault.Refused, "admission_deleted", "the admission of %s was deleted", file.Name).
+			WithHint("create a new admission file with fleet admit")
 	case r.Code == wire.CodeUnauthorized:
-		return fault.New(fault.Refused, "admission_refused", "the plane refused the admission of %s: it has expired, was used, or has an outdated gate token", file.Name).
+		return fault.New(fault.Refused, "admission_refused",
+			"the plane refused the admission of %s: it has expired, was used, or has an outdated gate token", file.Name).
 			WithHint("the file's expiry time is %s; run fleet show %s to see its state", file.ExpiresAt.Local().Format(time.DateTime), file.Machine)
 	case r.Status == http.StatusConflict:
 		return fault.New(fault.Refused, "admission_refused", "cannot join as %s: this installation is already registered as another machine", file.Name).

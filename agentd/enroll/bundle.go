@@ -46,7 +46,8 @@ func OpenBundle(dir string, signers artifact.Signers) (*Bundle, error) {
 	var err error
 	if b.bytes, err = artifact.ReadFile(filepath.Join(dir, artifact.ManifestFile), maxManifest); errors.Is(err, fs.ErrNotExist) {
 		return nil, refuse("it has no %s", artifact.ManifestFile).(*fault.Error).
-			WithHint("unpack fleet-agent-%s-%s.tar.gz into this directory, and copy the .json and .json.sig files that came with it into the same directory, as %s and %s", runtime.GOOS, runtime.GOARCH, artifact.ManifestFile, artifact.SignatureFile)
+			WithHint("unpack fleet-agent-%s-%s.tar.gz into this directory, and copy the .json and .json.sig files that came with it into the same directory, as %s and %s",
+				runtime.GOOS, runtime.GOARCH, artifact.ManifestFile, artifact.SignatureFile)
 	} else if err != nil {
 		return nil, fmt.Errorf("cannot read the artifact: %w", err)
 	}

@@ -101,11 +101,13 @@ func TestAwaitReportsWhyWaitingEnded(t *testing.T) {
 		want  string
 		exit  int
 	}{
-		"over":                          {[]func() (wire.EnrollPollAnswer, error){waits, over}, "was refused or has expired", fault.NeedPerson},
-		"over after a lost answer":      {[]func() (wire.EnrollPollAnswer, error){waits, lost, over}, "was refused or has expired", fault.NeedPerson},
-		"nobody approves":               {[]func() (wire.EnrollPollAnswer, error){waits}, "in time", fault.NeedPerson},
-		"the plane never answers":       {[]func() (wire.EnrollPollAnswer, error){lost}, "in time", fault.NeedPerson},
-		"an approval without a machine": {[]func() (wire.EnrollPollAnswer, error){func() (wire.EnrollPollAnswer, error) { return wire.EnrollPollAnswer{Status: wire.EnrollApproved}, nil }}, "did not return a valid machine", fault.Failure},
+		"over":                     {[]func() (wire.EnrollPollAnswer, error){waits, over}, "was refused or has expired", fault.NeedPerson},
+		"over after a lost answer": {[]func() (wire.EnrollPollAnswer, error){waits, lost, over}, "was refused or has expired", fault.NeedPerson},
+		"nobody approves":          {[]func() (wire.EnrollPollAnswer, error){waits}, "in time", fault.NeedPerson},
+		"the plane never answers":  {[]func() (wire.EnrollPollAnswer, error){lost}, "in time", fault.NeedPerson},
+		"an approval without a machine": {[]func() (wire.EnrollPollAnswer, error){
+			func() (wire.EnrollPollAnswer, error) { return wire.EnrollPollAnswer{Status: wire.EnrollApproved}, nil },
+		}, "did not return a valid machine", fault.Failure},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			start := time.Now()

@@ -324,7 +324,14 @@ func TestUnchangedDetectsChange(t *testing.T) {
 
 func TestListReturnsEveryEntry(t *testing.T) {
 	f, dir := newFiles(t)
-	want := map[string]string{"plain": wire.FileRegular, "with\nnewline": wire.FileRegular, "\xff\xfe": wire.FileRegular, "dir": wire.FileDirectory, "link": wire.FileSymlink, "fifo": wire.FileFIFO}
+	want := map[string]string{
+		"plain":         wire.FileRegular,
+		"with\nnewline": wire.FileRegular,
+		"\xff\xfe":      wire.FileRegular,
+		"dir":           wire.FileDirectory,
+		"link":          wire.FileSymlink,
+		"fifo":          wire.FileFIFO,
+	}
 	if runtime.GOOS == "darwin" {
 		delete(want, "\xff\xfe") // APFS accepts only UTF-8 names
 	}

@@ -303,8 +303,11 @@ func (w *writeOp) copyOwner(file *os.File, st fs.FileInfo) error {
 		uid = int(old.Uid)
 	}
 	if err := file.Chown(uid, gid); err != nil {
-		return &wire.Refusal{Code: wire.CodeForbidden, Msg: fmt.Sprintf("cannot replace %s without changing its owner or group (uid %d, gid %d)", w.at, old.Uid, old.Gid),
-			Hint: "remove the file first, or write it from the account that owns it"}
+		return &wire.Refusal{
+			Code: wire.CodeForbidden,
+			Msg:  fmt.Sprintf("cannot replace %s without changing its owner or group (uid %d, gid %d)", w.at, old.Uid, old.Gid),
+			Hint: "remove the file first, or write it from the account that owns it",
+		}
 	}
 	return nil
 }

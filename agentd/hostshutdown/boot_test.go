@@ -79,7 +79,11 @@ func TestBooting(t *testing.T) {
 }
 
 func TestSlowAnswerDoesNotHideSoftReboot(t *testing.T) {
-	m := machineWith(t, map[string]string{"proc/sys/kernel/random/boot_id": "k", "run/systemd/system/x": "", "usr/lib/systemd/system/soft-reboot.target": ""}, nil)
+	m := machineWith(t, map[string]string{
+		"proc/sys/kernel/random/boot_id":            "k",
+		"run/systemd/system/x":                      "",
+		"usr/lib/systemd/system/soft-reboot.target": "",
+	}, nil)
 	answers := []string{tooSlow, tooSlow, "SoftRebootsCount=2"}
 	m.ask = func(...string) string {
 		answer := answers[0]

@@ -23,7 +23,15 @@ import (
 
 // Local returns the facts about this machine that agentpath.Resolve needs to find a user-scope installation.
 func Local(a account.Account, getenv func(string) string) agentpath.Facts {
-	f := agentpath.Facts{Scope: agentpath.User, OS: runtime.GOOS, Account: a.Name, UID: a.UID, Home: a.Home, DataHome: getenv("XDG_DATA_HOME"), MachineID: machineID()}
+	f := agentpath.Facts{
+		Scope:     agentpath.User,
+		OS:        runtime.GOOS,
+		Account:   a.Name,
+		UID:       a.UID,
+		Home:      a.Home,
+		DataHome:  getenv("XDG_DATA_HOME"),
+		MachineID: machineID(),
+	}
 	if st, err := os.Lstat(fmt.Sprintf("/run/user/%d", a.UID)); err == nil && st.IsDir() {
 		sys, ok := st.Sys().(*syscall.Stat_t)
 		f.RunUser = ok && int(sys.Uid) == a.UID

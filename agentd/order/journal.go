@@ -310,8 +310,19 @@ func (j *Journal) Start(o *wire.Order, by Origin, workspaceDigest, session strin
 		return false, err
 	}
 	n := Name{o.Machine, o.ID}
-	j.orders[n] = Entry{Session: session, State: wire.OrderRunning, WorkspaceDigest: workspaceDigest, Alone: excludesOthers(o), Repair: o.Repair, Replaces: o.Replaces,
-		Relay: o.Relay != nil, Signer: ownerOf(by.Signer), Ticket: by.Ticket, SignedAt: wire.Time(o.SignedAt), ExpiresAt: wire.Time(o.ExpiresAt)}
+	j.orders[n] = Entry{
+		Session:         session,
+		State:           wire.OrderRunning,
+		WorkspaceDigest: workspaceDigest,
+		Alone:           excludesOthers(o),
+		Repair:          o.Repair,
+		Replaces:        o.Replaces,
+		Relay:           o.Relay != nil,
+		Signer:          ownerOf(by.Signer),
+		Ticket:          by.Ticket,
+		SignedAt:        wire.Time(o.SignedAt),
+		ExpiresAt:       wire.Time(o.ExpiresAt),
+	}
 	write := j.file.Replace
 	if o.Repair && o.Relay == nil {
 		write = j.file.Rescue
@@ -363,7 +374,12 @@ func (j *Journal) Forbid(s *wire.OrderStop) error {
 		if len(j.orders) >= maxOrders {
 			return waits(wire.OrderJournalFull)
 		}
-		j.orders[n] = Entry{State: wire.OrderRefused, Code: wire.OrderStopped, SignedAt: wire.Time{Time: latest}, ExpiresAt: wire.Time{Time: latest.Add(wire.MaxOrderLife)}}
+		j.orders[n] = Entry{
+			State:     wire.OrderRefused,
+			Code:      wire.OrderStopped,
+			SignedAt:  wire.Time{Time: latest},
+			ExpiresAt: wire.Time{Time: latest.Add(wire.MaxOrderLife)},
+		}
 	}
 	return j.save()
 }

@@ -256,13 +256,18 @@ func (w *world) boot() {
 	w.r = &Runner{Journal: j, Sessions: w, Log: hclog.NewNullLogger(), began: time.Now().Add(-time.Hour), spawn: func(f func()) { f() },
 		Now: func() time.Time { return w.now.Add(w.ahead) }, Dial: func() (Plane, error) { return w.plane, nil },
 		PlaneNow: func() time.Time { return w.now.Add(w.planeAhead) }, Holds: func() string { return "" },
-		Gate: &Gate{Machine: func() string { return thisMachine }, Own: audienceKey, Key: w, Signature: func(namespace string, text, signature []byte) (wire.Signer, error) {
-			isRoot := strings.HasPrefix(string(text), "fleet-batch-root/")
-			if isRoot != (namespace == wire.NamespaceBatch) || !w.signed[string(text)] || string(text) != string(signature) {
-				return wire.Signer{}, refused(wire.OrderSignatureInvalid)
-			}
-			return w.signer, nil
-		}}}
+		Gate: &Gate{
+			Machine: func() string { return thisMachine },
+			Own:     audienceKey,
+			Key:     w,
+			Signature: func(namespace string, text, signature []byte) (wire.Signer, error) {
+				isRoot := strings.HasPrefix(string(text), "fleet-batch-root/")
+				if isRoot != (namespace == wire.NamespaceBatch) || !w.signed[string(text)] || string(text) != string(signature) {
+					return wire.Signer{}, refused(wire.OrderSignatureInvalid)
+				}
+				return w.signer, nil
+			},
+		}}
 	w.r.init()
 }
 

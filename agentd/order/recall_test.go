@@ -11,7 +11,9 @@ func TestMachineTellsRestoredPlaneWhatRan(t *testing.T) {
 	onBench(t, func(b bench) {
 		ask := func(id string) []string {
 			now := time.Now()
-			return b.offer(wire.OrderOffer{Recalls: []wire.OrderRecall{{ID: id, SubmittedAt: wire.Time{Time: now}, ExpiresAt: wire.Time{Time: now.Add(time.Hour)}}}})
+			return b.offer(wire.OrderOffer{
+				Recalls: []wire.OrderRecall{{ID: id, SubmittedAt: wire.Time{Time: now}, ExpiresAt: wire.Time{Time: now.Add(time.Hour)}}},
+			})
 		}
 		b.hand("ran", ordinary)
 		b.sessionOf("ran").state = wire.SessionExited

@@ -89,7 +89,8 @@ func TestRequestToSilentServerEndsAtDeadline(t *testing.T) { // R17
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
 	defer cancel()
-	if _, err := c.Check(ctx, cred(doc), mark, []byte("{}")); !errors.Is(err, context.DeadlineExceeded) || !strings.HasSuffix(err.Error(), "did not respond in time") {
+	if _, err := c.Check(ctx, cred(doc), mark, []byte("{}")); !errors.Is(err, context.DeadlineExceeded) ||
+		!strings.HasSuffix(err.Error(), "did not respond in time") {
 		t.Fatalf("err = %v", err)
 	}
 }

@@ -49,8 +49,11 @@ func codes(k *Keeper) (out []string) {
 
 func TestFailedProbesDoNotMeanReady(t *testing.T) { // R15
 	for name, script := range map[string]string{
-		"fails": "exit 1", "garbage": "echo hello", "another schema": `echo '{"schema":"x"}'`,
-		"one probe fails": `echo '{"schema":"fleet.findings/v1","probes":[{"name":"host","ok":false,"error":"no"},{"name":"other","ok":true,"findings":[]}]}'`, "too much": "head -c 3000000 /dev/zero",
+		"fails":           "exit 1",
+		"garbage":         "echo hello",
+		"another schema":  `echo '{"schema":"x"}'`,
+		"one probe fails": `echo '{"schema":"fleet.findings/v1","probes":[{"name":"host","ok":false,"error":"no"},{"name":"other","ok":true,"findings":[]}]}'`,
+		"too much":        "head -c 3000000 /dev/zero",
 	} {
 		k, _, _ := keeper(t, script)
 		k.probe(t.Context())

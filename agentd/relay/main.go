@@ -76,7 +76,12 @@ func certifiedHostKey(plan wire.RelayPlan) (ssh.Signer, error) {
 	if err != nil {
 		return nil, err
 	}
-	cert := &ssh.Certificate{Key: key.HostKey().PublicKey(), CertType: ssh.HostCert, ValidPrincipals: []string{wire.RelayVerb}, ValidBefore: ssh.CertTimeInfinity}
+	cert := &ssh.Certificate{
+		Key:             key.HostKey().PublicKey(),
+		CertType:        ssh.HostCert,
+		ValidPrincipals: []string{wire.RelayVerb},
+		ValidBefore:     ssh.CertTimeInfinity,
+	}
 	if err := cert.SignCert(rand.Reader, authority); err != nil {
 		return nil, err
 	}

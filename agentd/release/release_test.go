@@ -102,7 +102,10 @@ func TestMachineRepeatsAndLeavesButTakesNoEarlierEntry(t *testing.T) { // R51
 		{"v1", 10, 30, "", nil},
 		{"v0", 5, 30, "1", ErrOlder},
 	} {
-		o := &wire.Order{Release: &wire.ReleaseMark{Name: "till", Version: c.version, Number: c.number}, Env: map[string]wire.Exact{wire.AgainVariable: c.again}}
+		o := &wire.Order{
+			Release: &wire.ReleaseMark{Name: "till", Version: c.version, Number: c.number},
+			Env:     map[string]wire.Exact{wire.AgainVariable: c.again},
+		}
 		if c.entry != 0 {
 			o.Each = wire.OrderEach{Digest: "digest"}.WithNumber(c.entry)
 		}

@@ -35,7 +35,11 @@ const failureExpiry = 2 * time.Minute
 // Unusable returns the blocker session_unusable if this machine cannot start a session, and
 // nil otherwise. It reads the disk.
 func (m *Manager) Unusable() *wire.Blocker {
-	f := &wire.Blocker{Code: wire.CodeSessionUnusable, Severity: wire.SeverityBlock, Remedy: "install the agent again with fleet update MACHINE; without SSH, create a bundle with fleet artifact bundle, and run it on the machine"}
+	f := &wire.Blocker{
+		Code:     wire.CodeSessionUnusable,
+		Severity: wire.SeverityBlock,
+		Remedy:   "install the agent again with fleet update MACHINE; without SSH, create a bundle with fleet artifact bundle, and run it on the machine",
+	}
 	if err := m.checkShim(); err != nil {
 		f.Detail = err.Error()
 		return f

@@ -188,7 +188,14 @@ func (c *conn) follow(r *frame.Reader, a frame.AttachRequest) {
 		return
 	}
 	c.s.ack()
-	answer := frame.AttachedAnswer{Session: c.s.cfg.ID, State: c.s.info().State, Oldest: st.Oldest, End: st.End, PTY: c.s.cfg.PTY != nil, AckEvery: c.s.spool.AckEvery()}
+	answer := frame.AttachedAnswer{
+		Session:  c.s.cfg.ID,
+		State:    c.s.info().State,
+		Oldest:   st.Oldest,
+		End:      st.End,
+		PTY:      c.s.cfg.PTY != nil,
+		AckEvery: c.s.spool.AckEvery(),
+	}
 	answer.Window = frame.MaxWindow
 	answer.Confirm = a.Confirms
 	answer.Text = a.Text

@@ -200,7 +200,10 @@ func (c *conn) catchUp(buf *[]byte) (again, over bool) {
 	for len(b) < writeSize && !c.windowIsFull() { // collect several records for one write
 		chunk, ok, err := o.next.Next(frame.MaxData)
 		if err != nil {
-			c.nc.Write(frame.AppendJSON(b, frame.Error, frame.ErrorDetail{Code: wire.CodeInternal, Message: "cannot read the session's stored output: " + err.Error()}))
+			c.nc.Write(frame.AppendJSON(b, frame.Error, frame.ErrorDetail{
+				Code:    wire.CodeInternal,
+				Message: "cannot read the session's stored output: " + err.Error(),
+			}))
 			return false, true
 		}
 		if !ok {

@@ -46,7 +46,15 @@ func startSession(t *testing.T, change func(*shim.Config), argv ...string) *sess
 		}
 		os.RemoveAll(dir)
 	})
-	h := &sessionHost{t: t, cfg: shim.Config{ID: "s_1", Dir: dir, Socket: dir + "/s", Token: "fx_t", Argv: argv, Cwd: "/", Env: []string{"PATH=" + os.Getenv("PATH"), "TERM=dumb"}}}
+	h := &sessionHost{t: t, cfg: shim.Config{
+		ID:     "s_1",
+		Dir:    dir,
+		Socket: dir + "/s",
+		Token:  "fx_t",
+		Argv:   argv,
+		Cwd:    "/",
+		Env:    []string{"PATH=" + os.Getenv("PATH"), "TERM=dumb"},
+	}}
 	if change != nil {
 		change(&h.cfg)
 	}

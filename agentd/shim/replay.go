@@ -49,7 +49,13 @@ func replay(nc net.Conn, r *frame.Reader, id, dir string) (last []byte, err erro
 	if a.From < 0 || a.From > exit.End {
 		a.From = exit.End
 	}
-	buf := frame.AppendJSON(nil, frame.Attached, frame.AttachedAnswer{Session: id, State: wire.SessionExited, Oldest: state.Oldest, End: exit.End, Text: a.Text})
+	buf := frame.AppendJSON(nil, frame.Attached, frame.AttachedAnswer{
+		Session: id,
+		State:   wire.SessionExited,
+		Oldest:  state.Oldest,
+		End:     exit.End,
+		Text:    a.Text,
+	})
 	missedEnd := a.From
 	if a.Text || (wantsTranscript(a, a.From, state.End) && hasTranscript(dir)) {
 		t := transcribe(dir, st, nil, state.End)

@@ -106,12 +106,16 @@ func TestTypingAcrossOutages(t *testing.T) { // R34
 		plan     typingPlan
 		discards bool
 	}{
-		"stall with output":          {typingPlan{Lines: long, TickEvery: 5 * s, Outages: silence(15*s, recovers)}, false},
-		"long stall with output":     {typingPlan{Lines: long, TickEvery: 5 * s, Outages: silence(45*s, recovers)}, false},
-		"only output stalls":         {typingPlan{Lines: enter, TickEvery: 7 * s, Outages: []outage{{3 * s, 20 * s, false, true, recovers}}}, false},
-		"replaced after 28 seconds":  {typingPlan{Lines: long, TickEvery: 5 * s, Outages: silence(28*s, replaced)}, false},
-		"replaced after 31 seconds":  {typingPlan{Lines: long, TickEvery: 5 * s, Outages: silence(31*s, replaced)}, true},
-		"idle time is not silence":   {typingPlan{Lines: []typedLine{{After: 25 * s, End: "\r"}}, TickEvery: 35 * s, Outages: []outage{{24 * s, 20 * s, true, true, replaced}}}, false},
+		"stall with output":         {typingPlan{Lines: long, TickEvery: 5 * s, Outages: silence(15*s, recovers)}, false},
+		"long stall with output":    {typingPlan{Lines: long, TickEvery: 5 * s, Outages: silence(45*s, recovers)}, false},
+		"only output stalls":        {typingPlan{Lines: enter, TickEvery: 7 * s, Outages: []outage{{3 * s, 20 * s, false, true, recovers}}}, false},
+		"replaced after 28 seconds": {typingPlan{Lines: long, TickEvery: 5 * s, Outages: silence(28*s, replaced)}, false},
+		"replaced after 31 seconds": {typingPlan{Lines: long, TickEvery: 5 * s, Outages: silence(31*s, replaced)}, true},
+		"idle time is not silence": {typingPlan{
+			Lines:     []typedLine{{After: 25 * s, End: "\r"}},
+			TickEvery: 35 * s,
+			Outages:   []outage{{24 * s, 20 * s, true, true, replaced}},
+		}, false},
 		"late key in a long silence": {typingPlan{Lines: []typedLine{{After: 90 * s, End: "\r"}}, TickEvery: 35 * s, Outages: silence(90*s, replaced)}, true},
 		"key arrives minutes late":   {typingPlan{Lines: enter, TickEvery: 35 * s, Outages: silence(120*s, recovers)}, true},
 		"minutes at an idle shell":   {typingPlan{Lines: enter, Outages: silence(120*s, recovers)}, false},

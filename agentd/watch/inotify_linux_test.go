@@ -90,7 +90,8 @@ func TestRenamesArePaired(t *testing.T) { // R35
 	g := newGate()
 	f := startWatch(t, newSet(t), Target{Path: dir, testHook: g.between})
 	g.hold(t, dir, func() {
-		must(t, os.Rename(dir+"/f", dir+"/a/g"), os.Rename(dir+"/a", dir+"/b/a"), os.WriteFile(dir+"/b/a/deep/x", nil, 0o600), os.Rename(dir+"/b/a/g", dir+"/f"))
+		must(t, os.Rename(dir+"/f", dir+"/a/g"), os.Rename(dir+"/a", dir+"/b/a"),
+			os.WriteFile(dir+"/b/a/deep/x", nil, 0o600), os.Rename(dir+"/b/a/g", dir+"/f"))
 	})
 	f.want("created held/", "renamed f a/g", "renamed a b/a/", "created b/a/deep/x", "written b/a/deep/x", "renamed b/a/g f")
 	must(t, os.Rename(dir+"/b/a", out+"/a"))
@@ -154,7 +155,8 @@ func FuzzNotices(f *testing.F) {
 			if !ok {
 				break
 			}
-			if n.structural() && q.hasStructural(n.wd, n.name) && !slices.ContainsFunc(q.list[q.head:], func(m notice) bool { return m.wd == n.wd && m.name == n.name }) {
+			if n.structural() && q.hasStructural(n.wd, n.name) &&
+				!slices.ContainsFunc(q.list[q.head:], func(m notice) bool { return m.wd == n.wd && m.name == n.name }) {
 				t.Fatalf("%+v is counted but not in the queue", n)
 			}
 		}

@@ -74,7 +74,8 @@ var actions = rapid.Custom(func(t *rapid.T) action {
 	path := rapid.Custom(func(t *rapid.T) string {
 		return strings.Join(rapid.SliceOfN(rapid.SampledFrom([]string{"x", "y", "z\xff"}), 1, 4).Draw(t, "path"), "/")
 	})
-	what := rapid.SampledFrom([]string{"mkdir", "mkdir", "mkdir -p", "write", "append", "symlink", "link", "rm", "rm -r", "mv", "mv", "mv", "exchange", "mv out", "mv in", "replace"})
+	what := rapid.SampledFrom([]string{"mkdir", "mkdir", "mkdir -p", "write", "append",
+		"symlink", "link", "rm", "rm -r", "mv", "mv", "mv", "exchange", "mv out", "mv in", "replace"})
 	return action{what.Draw(t, "what"), path.Draw(t, "a"), path.Draw(t, "b")}
 })
 
@@ -135,7 +136,8 @@ func TestApplyingEventsReproducesTree(t *testing.T) { // R35
 		events.sync(known, dir)
 		lost += known.lost
 		if want := onDisk(t, dir); !maps.Equal(want, known.entries) {
-			t.Fatalf("on disk: %q\nknown: %q\nevents:\n%s\nactions:\n%s", slices.Sorted(maps.Keys(want)), slices.Sorted(maps.Keys(known.entries)), strings.Join(events.seen, "\n"), strings.Join(log, "\n"))
+			t.Fatalf("on disk: %q\nknown: %q\nevents:\n%s\nactions:\n%s", slices.Sorted(maps.Keys(want)),
+				slices.Sorted(maps.Keys(known.entries)), strings.Join(events.seen, "\n"), strings.Join(log, "\n"))
 		}
 	})
 	t.Logf("%d trees, %d overflows", runs, lost)

@@ -34,7 +34,10 @@ type nameScan struct {
 
 func newNameScan(t *Target) (*nameScan, error) {
 	if !t.Real {
-		return nil, &wire.Refusal{Code: wire.CodeForbidden, Msg: "cannot watch " + t.Path + " with a workspace token: on this system, the watch could follow a symlink out of the workspace"}
+		return nil, &wire.Refusal{
+			Code: wire.CodeForbidden,
+			Msg:  "cannot watch " + t.Path + " with a workspace token: on this system, the watch could follow a symlink out of the workspace",
+		}
 	}
 	n, err := fsnotify.NewWatcher()
 	if err == nil {
@@ -52,8 +55,11 @@ func newNameScan(t *Target) (*nameScan, error) {
 func nameScanError(err error, path string) error {
 	switch {
 	case errors.Is(err, syscall.EMFILE), errors.Is(err, syscall.ENFILE), errors.Is(err, syscall.ENOSPC):
-		return &wire.Refusal{Code: wire.CodeWatchLimit, Msg: fmt.Sprintf("cannot watch %s: too many open files (on this system, a watch keeps every file open)", path),
-			Hint: "raise the limit on open files (kern.maxfilesperproc on darwin), or watch fewer files, for example with --shallow"}
+		return &wire.Refusal{
+			Code: wire.CodeWatchLimit,
+			Msg:  fmt.Sprintf("cannot watch %s: too many open files (on this system, a watch keeps every file open)", path),
+			Hint: "raise the limit on open files (kern.maxfilesperproc on darwin), or watch fewer files, for example with --shallow",
+		}
 	case errors.Is(err, fs.ErrPermission):
 		return &wire.Refusal{Code: wire.CodeForbidden, Msg: fmt.Sprintf("the account does not have permission to read %s", path),
 			Hint: macprivacy.FileHint(runtime.GOOS, err, path)}

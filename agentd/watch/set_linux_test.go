@@ -212,7 +212,8 @@ func TestSingleFileIsWatchedByName(t *testing.T) { // R35
 	dir := t.TempDir()
 	must(t, os.WriteFile(dir+"/f", nil, 0o600), os.Mkdir(dir+"/d", 0o700))
 	f := startWatch(t, newSet(t), Target{Path: dir, Name: "f"})
-	must(t, os.WriteFile(dir+"/g", []byte("x"), 0o600), os.Mkdir(dir+"/d/e", 0o700), os.Rename(dir+"/g", dir+"/f"), os.Chmod(dir, 0o711), os.Chmod(dir+"/f", 0o640),
+	must(t, os.WriteFile(dir+"/g", []byte("x"), 0o600), os.Mkdir(dir+"/d/e", 0o700),
+		os.Rename(dir+"/g", dir+"/f"), os.Chmod(dir, 0o711), os.Chmod(dir+"/f", 0o640),
 		os.Rename(dir+"/f", dir+"/h"), os.Rename(dir+"/h", dir+"/i"), os.Mkdir(dir+"/f", 0o700), os.Mkdir(dir+"/f/x", 0o700), os.RemoveAll(dir+"/f"))
 	f.want("created f", "attributes f", "removed f", "created f/", "removed f/")
 }

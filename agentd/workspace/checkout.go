@@ -102,7 +102,8 @@ func (m *Manager) git(ctx context.Context, r *record, env map[string]string) (*g
 	all := m.environ(ctx, r, env)
 	program, err := lookPath("git", all)
 	if err != nil {
-		return nil, wire.Refuse(wire.CodeToolMissing, "git is not installed on this machine: %v", err).WithHint("install git on the machine; fleet does not install tools")
+		return nil, wire.Refuse(wire.CodeToolMissing, "git is not installed on this machine: %v", err).
+			WithHint("install git on the machine; fleet does not install tools")
 	}
 	all = append(all, "GIT_TERMINAL_PROMPT=0")
 	return &git{program: program, env: all, umask: login.Umask(ctx, m.Umask), m: m, r: r, answerTimeout: answerTimeout}, nil
@@ -159,8 +160,9 @@ func (g *git) sameOrigin(ctx context.Context, p wire.WorkspaceRepo, at string) e
 		return wire.Refuse(wire.CodeWorkspaceFailed, "%s is not a usable checkout: %s", at, strings.TrimSpace(tail))
 	case err != nil || withoutUser(origin) != withoutUser(p.URL):
 		return wire.Refuse(wire.CodeConflict, "%s is a checkout of %q, not of %s", at, withoutUser(origin), p.URL).
-			WithHint("to keep the new origin, run fleet workspace create again with that origin in --repo; to restore the old origin, run: fleet exec MACHINE -- " +
-				printable.Shell("git", "-C", at, "config", "remote.origin.url", p.URL))
+			WithHint(
+				"to keep the new origin, run fleet workspace create again with that origin in --repo; to restore the old origin, run: fleet exec MACHINE -- " +
+					printable.Shell("git", "-C", at, "config", "remote.origin.url", p.URL))
 	}
 	return nil
 }

@@ -50,7 +50,8 @@ func (m *Manager) loadIdle(ctx context.Context, name string, running func() (int
 		return nil, err
 	}
 	if n > 0 {
-		return nil, wire.Refuse(wire.CodeWorkspaceBusy, "workspace %s is in use (sessions still running or sending output: %d)", name, n).WithHint("to list these sessions, run fleet sessions MACHINE --json")
+		return nil, wire.Refuse(wire.CodeWorkspaceBusy, "workspace %s is in use (sessions still running or sending output: %d)", name, n).
+			WithHint("to list these sessions, run fleet sessions MACHINE --json")
 	}
 	return r, nil
 }
@@ -59,7 +60,9 @@ func (m *Manager) loadIdle(ctx context.Context, name string, running func() (int
 // fails, the result says so, and the removal continues. running() returns the number of sessions in
 // the workspace. If there are any, Remove changes nothing and returns an error. Remove calls
 // forget() to delete the stored sessions before it deletes the record.
-func (m *Manager) Remove(ctx context.Context, name string, req wire.WorkspaceRemoval, running func() (int, error), forget func() error) (*wire.WorkspaceRemoved, error) {
+func (m *Manager) Remove(
+	ctx context.Context, name string, req wire.WorkspaceRemoval, running func() (int, error), forget func() error,
+) (*wire.WorkspaceRemoved, error) {
 	h := m.lockFor(name)
 	defer m.release(name, h)
 	h.Lock()

@@ -53,7 +53,11 @@ func TestCheckoutIsWhatWasAskedFor(t *testing.T) {
 		"missing-commit":  {strings.Repeat("a", 40), "", "", "cannot check out"},
 		"missing-request": {"pull/8/head", "", "", "cannot check out"},
 	} {
-		got, err := w.Create(t.Context(), wire.WorkspaceRequest{Name: name, Base: c.base, Repos: []wire.WorkspaceRepo{{URL: "file://" + w.repo, Branch: c.ref}}})
+		got, err := w.Create(t.Context(), wire.WorkspaceRequest{
+			Name:  name,
+			Base:  c.base,
+			Repos: []wire.WorkspaceRepo{{URL: "file://" + w.repo, Branch: c.ref}},
+		})
 		if err != nil {
 			if c.want != "" || !strings.Contains(err.Error(), c.says) || exists(w.Dir+"/"+name) {
 				t.Errorf("%s: Create: got %v, want an error only if expected, with its cause and no directory left", name, err)

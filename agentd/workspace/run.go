@@ -213,7 +213,8 @@ const notFoundStatus = 127
 func scriptFailure(what, workspace string, err error, tail string) *wire.Refusal {
 	failure := wire.Refuse(wire.CodeWorkspaceFailed, "the %s script of workspace %s failed: %v%s", what, workspace, err, quoted(tail))
 	if exit, is := errors.AsType[*exec.ExitError](err); is && exit.ExitCode() == notFoundStatus {
-		return failure.WithHint(`scripts do not read your shell profile, which is what adds ~/.local/bin or nvm to PATH; to run such a tool from the script, use: "$SHELL" -lic 'TOOL ARGUMENTS'`)
+		return failure.WithHint(
+			`scripts do not read your shell profile, which is what adds ~/.local/bin or nvm to PATH; to run such a tool from the script, use: "$SHELL" -lic 'TOOL ARGUMENTS'`)
 	}
 	return failure
 }

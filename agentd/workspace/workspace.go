@@ -274,7 +274,8 @@ func (m *Manager) Create(ctx context.Context, req wire.WorkspaceRequest) (*wire.
 	var gone *wire.Refusal
 	switch {
 	case err == nil && there.Cleaned:
-		return nil, wire.Refuse(wire.CodeConflict, "workspace %s is being removed", r.Name).WithHint("to complete the removal, run fleet workspace rm MACHINE " + r.Name)
+		return nil, wire.Refuse(wire.CodeConflict, "workspace %s is being removed", r.Name).
+			WithHint("to complete the removal, run fleet workspace rm MACHINE " + r.Name)
 	case err == nil:
 		return m.update(ctx, there, r, req)
 	case !errors.As(err, &gone):
@@ -395,8 +396,19 @@ func (m *Manager) parse(req wire.WorkspaceRequest) (*record, error) {
 	if shell == "" {
 		shell = m.Account.Shell
 	}
-	r := &record{Name: req.Name, Path: filepath.Join(root, req.Name), Repos: slices.Clone(req.Repos), Binds: []string{}, Prepare: req.Prepare, Cleanup: req.Cleanup,
-		Shell: shell, ByFirstLine: req.Shell == "", Base: req.Base, TimeoutS: req.TimeoutS, CreatedAt: wire.Time{Time: time.Now().UTC()}}
+	r := &record{
+		Name:        req.Name,
+		Path:        filepath.Join(root, req.Name),
+		Repos:       slices.Clone(req.Repos),
+		Binds:       []string{},
+		Prepare:     req.Prepare,
+		Cleanup:     req.Cleanup,
+		Shell:       shell,
+		ByFirstLine: req.Shell == "",
+		Base:        req.Base,
+		TimeoutS:    req.TimeoutS,
+		CreatedAt:   wire.Time{Time: time.Now().UTC()},
+	}
 	switch {
 	case strings.ContainsRune(req.Root+req.Shell, 0):
 		return bad("a path must not contain a NUL byte")

@@ -52,7 +52,8 @@ func (w *testManager) sh(script string) string {
 	w.t.Helper()
 	c := exec.Command("/bin/sh", "-c", script)
 	c.Dir = w.dir
-	c.Env = append(os.Environ(), "HOME="+w.dir, "GIT_CONFIG_NOSYSTEM=1", "GIT_AUTHOR_NAME=d", "GIT_AUTHOR_EMAIL=d@x", "GIT_COMMITTER_NAME=d", "GIT_COMMITTER_EMAIL=d@x")
+	c.Env = append(os.Environ(), "HOME="+w.dir, "GIT_CONFIG_NOSYSTEM=1", "GIT_AUTHOR_NAME=d",
+		"GIT_AUTHOR_EMAIL=d@x", "GIT_COMMITTER_NAME=d", "GIT_COMMITTER_EMAIL=d@x")
 	b, err := c.CombinedOutput()
 	if err != nil {
 		w.t.Fatalf("%s: the command failed: %v, %s", script, err, b)
@@ -111,7 +112,8 @@ func TestCreateMakesCheckouts(t *testing.T) {
 	if got.Path != filepath.Join(w.Dir, "task") {
 		t.Errorf("workspace path: got %v, want task in the manager's directory", got.Path)
 	}
-	if s := w.sh("cd " + got.Path + " && cat file repo-other/file repo-fresh/file && git branch --show-current && git -C repo-other branch --show-current && git -C repo-fresh branch --show-current && git status --short"); s != "one\ntwo\none\nmain\nother\nfresh" {
+	if s := w.sh("cd " + got.Path +
+		" && cat file repo-other/file repo-fresh/file && git branch --show-current && git -C repo-other branch --show-current && git -C repo-fresh branch --show-current && git status --short"); s != "one\ntwo\none\nmain\nother\nfresh" {
 		t.Errorf("files and branches: got %q, want clean checkouts of main, other and fresh", s)
 	}
 	w.checkMode(filepath.Join(got.Path, "file"), 0o640)
@@ -168,7 +170,10 @@ func TestUserNameInURLIsIgnored(t *testing.T) {
 			}
 		}
 	}
-	if _, err := w.Create(t.Context(), wire.WorkspaceRequest{Name: "task", Repos: []wire.WorkspaceRepo{{URL: "https://git.example/y"}}}); code(err) != wire.CodeExists {
+	if _, err := w.Create(t.Context(), wire.WorkspaceRequest{
+		Name:  "task",
+		Repos: []wire.WorkspaceRepo{{URL: "https://git.example/y"}},
+	}); code(err) != wire.CodeExists {
 		t.Errorf("another repository: %v", err)
 	}
 }
@@ -178,11 +183,12 @@ func TestEnterRefusesChangedCheckout(t *testing.T) {
 	req := wire.WorkspaceRequest{Name: "task", Repos: []wire.WorkspaceRepo{{URL: w.repo}}, Prepare: "echo ran >>$FLEET_WORKSPACE_PATH/../ran"}
 	path := w.create(req).Path
 	for name, c := range map[string]struct{ damage, mend, code, says string }{
-		"another origin": {"git -C " + path + " remote set-url origin https://elsewhere.example/x", "git -C " + path + " remote set-url origin " + w.repo, wire.CodeConflict, "elsewhere"},
-		"no origin":      {"git -C " + path + " remote rename origin o", "git -C " + path + " remote rename o origin", wire.CodeConflict, "not of"},
-		"no checkout":    {"mv " + path + "/.git aside", "mv aside " + path + "/.git", wire.CodeWorkspaceFailed, "not a checkout"},
-		"broken":         {"mv " + path + "/.git/HEAD aside", "mv aside " + path + "/.git/HEAD", "", "checkout"},
-		"no directory":   {"mv " + path + " aside", "mv aside " + path, wire.CodeWorkspaceFailed, "does not exist"},
+		"another origin": {"git -C " + path + " remote set-url origin https://elsewhere.example/x",
+			"git -C " + path + " remote set-url origin " + w.repo, wire.CodeConflict, "elsewhere"},
+		"no origin":    {"git -C " + path + " remote rename origin o", "git -C " + path + " remote rename o origin", wire.CodeConflict, "not of"},
+		"no checkout":  {"mv " + path + "/.git aside", "mv aside " + path + "/.git", wire.CodeWorkspaceFailed, "not a checkout"},
+		"broken":       {"mv " + path + "/.git/HEAD aside", "mv aside " + path + "/.git/HEAD", "", "checkout"},
+		"no directory": {"mv " + path + " aside", "mv aside " + path, wire.CodeWorkspaceFailed, "does not exist"},
 	} {
 		w.sh(c.damage)
 		err := w.enter("task")
@@ -231,7 +237,8 @@ func TestFailedPrepareStartsNothing(t *testing.T) {
 	w := newTestManager(t)
 	w.create(wire.WorkspaceRequest{Name: "bad", Prepare: "yes | head -c 100000; echo the reason >&2; exit 3"})
 	err := w.enter("bad")
-	if code(err) != wire.CodeWorkspaceFailed || !strings.Contains(err.Error(), "exit status 3") || !strings.HasSuffix(err.Error(), "the reason") || len(err.Error()) > 2*maxTail {
+	if code(err) != wire.CodeWorkspaceFailed || !strings.Contains(err.Error(), "exit status 3") ||
+		!strings.HasSuffix(err.Error(), "the reason") || len(err.Error()) > 2*maxTail {
 		t.Errorf("%v", err)
 	}
 	// On a busy computer, a short time limit can end before the script has printed its line.
@@ -305,7 +312,11 @@ func TestFailedCreateLeavesNothing(t *testing.T) {
 		}
 		return ""
 	}
-	if _, err := w.Create(t.Context(), wire.WorkspaceRequest{Name: "toolless", Repos: []wire.WorkspaceRepo{{URL: w.repo}}, Prepare: "touch " + w.dir + "/ran"}); code(err) != wire.CodeToolMissing || !strings.Contains(err.Error(), "git") {
+	if _, err := w.Create(t.Context(), wire.WorkspaceRequest{
+		Name:    "toolless",
+		Repos:   []wire.WorkspaceRepo{{URL: w.repo}},
+		Prepare: "touch " + w.dir + "/ran",
+	}); code(err) != wire.CodeToolMissing || !strings.Contains(err.Error(), "git") {
 		t.Errorf(`Create: got %v, want code wire.CodeToolMissing and an error containing "git"`, err)
 	}
 }
@@ -339,7 +350,8 @@ func TestUnreadableWorkspaceRecordPreventsCreation(t *testing.T) {
 	if err := os.WriteFile(w.recordPath("one"), []byte("{"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := w.Create(t.Context(), wire.WorkspaceRequest{Name: "two"}); code(err) != wire.CodeWorkspaceFailed || !strings.Contains(err.Error(), "workspace one") {
+	if _, err := w.Create(t.Context(), wire.WorkspaceRequest{Name: "two"}); code(err) != wire.CodeWorkspaceFailed ||
+		!strings.Contains(err.Error(), "workspace one") {
 		t.Errorf(`Create: got %v, want code wire.CodeWorkspaceFailed and an error containing "workspace one"`, err)
 	}
 }
@@ -413,7 +425,11 @@ func TestCreateUpdatesScripts(t *testing.T) {
 
 func TestRemoveRunsCleanupOnceAndDeletesWorkspace(t *testing.T) {
 	w := newTestManager(t)
-	w.create(wire.WorkspaceRequest{Name: "task", Repos: []wire.WorkspaceRepo{{URL: w.repo}}, Cleanup: "echo $FLEET_WORKSPACE >>" + w.dir + "/cleaned; echo cannot; exit 4"})
+	w.create(wire.WorkspaceRequest{
+		Name:    "task",
+		Repos:   []wire.WorkspaceRepo{{URL: w.repo}},
+		Cleanup: "echo $FLEET_WORKSPACE >>" + w.dir + "/cleaned; echo cannot; exit 4",
+	})
 	w.sh("cd workspaces/task && mkdir -p closed/deep && touch closed/deep/file && chmod 0 closed/deep && chmod 500 closed")
 	_, leave, err := w.Enter(t.Context(), "task", nil, notStarted)
 	if err != nil {
@@ -424,12 +440,16 @@ func TestRemoveRunsCleanupOnceAndDeletesWorkspace(t *testing.T) {
 	}
 	leave()
 	leave()
-	if _, err := w.Remove(t.Context(), "task", wire.WorkspaceRemoval{Discard: true}, func() (int, error) { return 1, nil }, nil); code(err) != wire.CodeWorkspaceBusy {
+	if _, err := w.Remove(t.Context(), "task", wire.WorkspaceRemoval{Discard: true}, func() (int, error) {
+		return 1, nil
+	}, nil); code(err) != wire.CodeWorkspaceBusy {
 		t.Errorf("removed while a session runs: %v", err)
 	}
 	// An interrupted removal continues without running the cleanup script again.
 	stopped := errors.New("stopped")
-	if _, err := w.Remove(t.Context(), "task", wire.WorkspaceRemoval{Discard: true}, func() (int, error) { return 0, nil }, func() error { return stopped }); !errors.Is(err, stopped) {
+	if _, err := w.Remove(t.Context(), "task", wire.WorkspaceRemoval{Discard: true}, func() (int, error) {
+		return 0, nil
+	}, func() error { return stopped }); !errors.Is(err, stopped) {
 		t.Errorf("Remove: got %v, want error %v", err, stopped)
 	}
 	if err := w.enter("task"); code(err) != wire.CodeConflict && code(err) != wire.CodeWorkspaceFailed {

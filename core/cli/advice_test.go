@@ -59,7 +59,12 @@ func everythingWrong(caller advice.Caller, host string) *advice.Facts {
 	}
 	f.Releases = []planner.Summary{
 		{Name: "tide", Outdated: names, Unsent: []planner.Unsent{{Version: "v3"}, {Version: "v1", Args: []string{"release", "back", "tide"}}},
-			Halts:    []planner.Halt{{Version: "v2", Waiting: names, CanSync: true, Back: &planner.BackHint{From: "v2", To: "v1", Machines: names, Args: []string{"tide"}}}},
+			Halts: []planner.Halt{{
+				Version: "v2",
+				Waiting: names,
+				CanSync: true,
+				Back:    &planner.BackHint{From: "v2", To: "v1", Machines: names, Args: []string{"tide"}},
+			}},
 			Machines: []planner.MachineSummary{{Name: "a", ForeignEntry: "site=moor"}, {Name: "b", ForeignEntry: "site=moor", Remedy: planner.RemedySync}}},
 		{Name: "held", BackTo: "v1", Problem: &wire.ErrorDetail{Code: history.CodeHeld}},
 		{Name: "open", Problem: &wire.ErrorDetail{Code: history.CodeUndecided},
@@ -188,7 +193,11 @@ func TestEveryCommandOfAdviceParses(t *testing.T) {
 }
 
 func TestAbsentMachineWithRemovedKeyHasWayOut(t *testing.T) {
-	f := &advice.Facts{Caller: adviceAdmin, Team: new(advice.Team), Machines: map[string]wire.Machine{"box": {ID: troubledID, Name: "box", Presence: wire.Absent}}}
+	f := &advice.Facts{
+		Caller:   adviceAdmin,
+		Team:     new(advice.Team),
+		Machines: map[string]wire.Machine{"box": {ID: troubledID, Name: "box", Presence: wire.Absent}},
+	}
 	f.Team.FormerKeys = []team.FormerKey{{Maybe: []string{"box"}}}
 	if steps := f.Items()[0].Steps; len(steps) != 3 || steps[1].Who == "" || steps[2].Command != "fleet delete "+troubledID {
 		t.Error(steps)

@@ -105,7 +105,12 @@ func TestNoCommandPrintsControlCharactersOfHosts(t *testing.T) {
 		t.Fatal(err)
 	}
 	roots := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: plane.Certificate().Raw})
-	p, err := localstate.DirsOf(getenv).SaveLogin(t.Context(), plane.URL, string(roots), "SHA256:x", wire.LoginAnswer{Token: "fs_x", Person: "dana", Role: "owner", ExpiresAt: wire.Time{Time: time.Now().Add(time.Hour)}})
+	p, err := localstate.DirsOf(getenv).SaveLogin(t.Context(), plane.URL, string(roots), "SHA256:x", wire.LoginAnswer{
+		Token:     "fs_x",
+		Person:    "dana",
+		Role:      "owner",
+		ExpiresAt: wire.Time{Time: time.Now().Add(time.Hour)},
+	})
 	if err == nil {
 		err = p.Links().Save(t.Context(), localstate.Link{Machine: evilID, Name: "box", Host: "u@127.0.0.1", SSHArgs: []string{"-p", port, "-i", dir + "/key"}})
 	}
@@ -115,7 +120,8 @@ func TestNoCommandPrintsControlCharactersOfHosts(t *testing.T) {
 	table := commands(installenv.Build{Version: "1"}, reach.OverLinks())
 	there := " u@127.0.0.1 -p " + port + " -i " + dir + "/key"
 	for _, line := range []string{
-		"test" + there, "test -v" + there, "trust --fingerprint " + fingerprint + there, "trust ls", "test" + there, "test --json" + there, "install -v" + there,
+		"test" + there, "test -v" + there, "trust --fingerprint " + fingerprint + there,
+		"trust ls", "test" + there, "test --json" + there, "install -v" + there,
 		"host link " + evilID + there, "update " + evilID, "rollback " + evilID, "uninstall " + evilID, "uninstall --json " + evilID,
 		"signers ls " + evilID, "signers rm " + evilID + " --key " + fingerprint, "proxy show " + evilID,
 	} {

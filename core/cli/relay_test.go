@@ -58,7 +58,12 @@ func TestSelectionAsksBeforeOpeningManyRelays(t *testing.T) {
 		{"exec --all --or-depot=false -- uptime", "", false, fault.Partial, "no SSH destination"},
 	} {
 		var screen strings.Builder
-		std := command.IO{Stdin: fakeTerminal{Reader: strings.NewReader(tc.answer + "\n")}, Stdout: &screen, Stderr: fakeTerminal{Writer: &screen}, Getenv: p.Getenv}
+		std := command.IO{
+			Stdin:  fakeTerminal{Reader: strings.NewReader(tc.answer + "\n")},
+			Stdout: &screen,
+			Stderr: fakeTerminal{Writer: &screen},
+			Getenv: p.Getenv,
+		}
 		exit := cli.Main(strings.Fields("fleet "+tc.line), std, installenv.Build{})
 		if shown := screen.String(); exit != tc.exit || strings.Contains(shown, question) != tc.asks || !strings.Contains(shown, tc.says) {
 			t.Errorf("fleet %s: want exit %d, question %v and %q, got exit %d:\n%s", tc.line, tc.exit, tc.asks, tc.says, exit, shown)

@@ -40,11 +40,19 @@ func TestLinkedMachineNeedsNoPlane(t *testing.T) {
 func TestExactNameWinsOverPrefix(t *testing.T) {
 	a := inprocess.NewAgents(t)
 	for _, m := range []string{"web-10", "web-11"} {
-		if err := a.State().Links().Save(t.Context(), localstate.Link{Machine: strings.Replace(clitest.IDWeb, "aaa", "cc"+m[5:], 1), Name: m, Host: m + ".example"}); err != nil {
+		if err := a.State().Links().Save(t.Context(), localstate.Link{
+			Machine: strings.Replace(clitest.IDWeb, "aaa", "cc"+m[5:], 1),
+			Name:    m,
+			Host:    m + ".example",
+		}); err != nil {
 			t.Fatal(err)
 		}
 	}
-	if err := a.State().Links().Save(t.Context(), localstate.Link{Machine: strings.Replace(clitest.IDWeb, "aaa", "ddd", 1), Name: "db-90", Host: "db-90.example"}); err != nil {
+	if err := a.State().Links().Save(t.Context(), localstate.Link{
+		Machine: strings.Replace(clitest.IDWeb, "aaa", "ddd", 1),
+		Name:    "db-90",
+		Host:    "db-90.example",
+	}); err != nil {
 		t.Fatal(err)
 	}
 	if err := a.State().Links().Remove(t.Context(), clitest.IDWeb); err != nil {
@@ -85,7 +93,8 @@ func TestExactNameWinsOverPrefix(t *testing.T) {
 
 func TestDryRunConnectsToNothing(t *testing.T) {
 	a := inprocess.NewAgents(t)
-	for _, line := range []string{"stop --all", "start --all", "drain --all", "undrain --all", "sessions --all", "logs --all", "exec --all -- true", "logs web-1"} {
+	for _, line := range []string{"stop --all", "start --all", "drain --all",
+		"undrain --all", "sessions --all", "logs --all", "exec --all -- true", "logs web-1"} {
 		before, after, _ := strings.Cut(line, " --")
 		words := append(strings.Fields(before), "--dry-run")
 		if out, errOut, exit := a.Run(append(words, strings.Fields("--"+after)...)...); after != "" && (exit != 0 || strings.Count(out, "would ") != 3) {

@@ -64,7 +64,8 @@ func run(t *testing.T, args ...string) (g *got, exit int, out, errOut string) {
 		Topics: []Topic{{Name: "exit-codes", Summary: "what they mean", Text: "0 is good"}},
 	}
 	var o, e strings.Builder
-	exit = app.run(t.Context(), append([]string{"fleet"}, args...), IO{Stdin: strings.NewReader(""), Stdout: &o, Stderr: &e, Getenv: func(string) string { return "" }})
+	exit = app.run(t.Context(), append([]string{"fleet"}, args...),
+		IO{Stdin: strings.NewReader(""), Stdout: &o, Stderr: &e, Getenv: func(string) string { return "" }})
 	return g, exit, o.String(), e.String()
 }
 
@@ -132,7 +133,10 @@ func TestErrorIsTextOrJSON(t *testing.T) {
 		if err := json.Unmarshal([]byte(e), &doc); err != nil || exit != 5 {
 			t.Fatalf("exit %d, %q: %v", exit, e, err)
 		}
-		if d := cmp.Diff(wire.CLIError{Schema: "fleet.error/v1", Error: wire.CLIErrorDetail{Code: "not_found", Message: "no such thing", Hint: "look elsewhere", Exit: 5}}, doc); d != "" {
+		if d := cmp.Diff(wire.CLIError{
+			Schema: "fleet.error/v1",
+			Error:  wire.CLIErrorDetail{Code: "not_found", Message: "no such thing", Hint: "look elsewhere", Exit: 5},
+		}, doc); d != "" {
 			t.Errorf(`Diff: got %q, want ""`, d)
 		}
 	}
@@ -249,8 +253,12 @@ func TestExternalCommandsExistOnlyAtTheTopLevel(t *testing.T) {
 
 func TestHelpWrapsAtWidth(t *testing.T) {
 	long := strings.Repeat("words of help ", 20)
-	app := &App{Name: "fleet", Summary: "x", Commands: []*Command{{Name: "do", Summary: strings.TrimSpace(long), Help: long + "\n\n  as it\n  is   typed\n\nlast", Max: 0,
-		Flags: Flags{String(new(string), "a-flag-with-a-name-that-is-long", "", long)}, Run: func(context.Context, *Call) error { return nil }}}}
+	app := &App{
+		Name:    "fleet",
+		Summary: "x",
+		Commands: []*Command{{Name: "do", Summary: strings.TrimSpace(long), Help: long + "\n\n  as it\n  is   typed\n\nlast", Max: 0,
+			Flags: Flags{String(new(string), "a-flag-with-a-name-that-is-long", "", long)}, Run: func(context.Context, *Call) error { return nil }}},
+	}
 	for _, args := range [][]string{{"help"}, {"help", "do"}} {
 		var out strings.Builder
 		if exit := app.run(t.Context(), append([]string{"fleet"}, args...), IO{Stdout: &out, Getenv: func(string) string { return "" }}); exit != 0 {
@@ -275,12 +283,16 @@ func TestGivenIgnoresConfiguration(t *testing.T) {
 		var num int
 		var given, set bool
 		app := &App{Name: "fleet", Config: func() (map[string]string, error) { return map[string]string{"num": "3"}, nil },
-			Commands: []*Command{{Name: "do", Flags: Flags{Int(&num, "num", 2, "").SetOutsideConfig(&given).SetAnywhere(&set)}, Run: func(_ context.Context, c *Call) error {
-				if given != (len(args) > 1) || !set || num != 3+len(args)/3 {
-					t.Errorf("%v: given %t, set %t, %d", args, given, set, num)
-				}
-				return nil
-			}}}}
+			Commands: []*Command{{
+				Name:  "do",
+				Flags: Flags{Int(&num, "num", 2, "").SetOutsideConfig(&given).SetAnywhere(&set)},
+				Run: func(_ context.Context, c *Call) error {
+					if given != (len(args) > 1) || !set || num != 3+len(args)/3 {
+						t.Errorf("%v: given %t, set %t, %d", args, given, set, num)
+					}
+					return nil
+				},
+			}}}
 		var e strings.Builder
 		if exit := app.run(t.Context(), append([]string{"fleet"}, args...), IO{Stderr: &e, Getenv: func(string) string { return "" }}); exit != 0 {
 			t.Fatalf("run: got exit %v, %q; want exit 0", exit, e.String())
@@ -320,7 +332,8 @@ func TestUsageErrorMessages(t *testing.T) {
 		var out, errOut strings.Builder
 		code := app.Main(append([]string{"t"}, strings.Fields(c.args)...), IO{Stdin: strings.NewReader(""), Stdout: &out, Stderr: &errOut, Getenv: os.Getenv})
 		if code != fault.Usage || out.String() != "" || errOut.String() != c.want {
-			t.Errorf("%s: Main: got code %d, output %q, %q; want a usage error with this case's message on stderr only", c.args, code, out.String(), errOut.String())
+			t.Errorf("%s: Main: got code %d, output %q, %q; want a usage error with this case's message on stderr only",
+				c.args, code, out.String(), errOut.String())
 		}
 	}
 }
@@ -334,11 +347,13 @@ func TestChoiceFlagFromEverySource(t *testing.T) {
 		t.Setenv("T_WHEN", tt.variable)
 		var when, other string
 		var out, errOut strings.Builder
-		app := &App{Name: "t", Commands: []*Command{{Name: "do", Flags: Flags{Choice(&when, "when", "now", "", "now", "never").Env("T_WHEN"), Choice(&other, "other", "now", "", "now", "never")},
-			Run: func(_ context.Context, c *Call) error {
-				_, err := out.WriteString(other + " " + when)
-				return err
-			}}},
+		app := &App{Name: "t", Commands: []*Command{
+			{Name: "do", Flags: Flags{Choice(&when, "when", "now", "", "now", "never").Env("T_WHEN"), Choice(&other, "other", "now", "", "now", "never")},
+				Run: func(_ context.Context, c *Call) error {
+					_, err := out.WriteString(other + " " + when)
+					return err
+				}},
+		},
 			Config: func() (map[string]string, error) {
 				if tt.config == "" {
 					return nil, nil
@@ -355,7 +370,14 @@ func TestChoiceFlagFromEverySource(t *testing.T) {
 func TestMisplacedDashesAndFlagsGetHint(t *testing.T) {
 	selectors := Flags{Bool(new(bool), "all", ""), String(new(string), "selector", "", "").Alias("l")}
 	app := &App{Name: "t", Flags: Flags{String(new(string), "plane", "", "")}, Commands: []*Command{
-		{Name: "exec", Args: "M -- CMD", Max: 1, Rest: RestRequired, ArgFlags: selectors, Flags: append(JSONFlags(false), append(selectors, Bool(new(bool), "t", ""))...)},
+		{
+			Name:     "exec",
+			Args:     "M -- CMD",
+			Max:      1,
+			Rest:     RestRequired,
+			ArgFlags: selectors,
+			Flags:    append(JSONFlags(false), append(selectors, Bool(new(bool), "t", ""))...),
+		},
 		{Name: "show", Max: 1, Flags: append(JSONFlags(false), Int(new(int), "n", 0, ""))},
 		{Name: "group", Sub: []*Command{{Name: "ls", Flags: JSONFlags(false)}}}}}
 	const dashes = "t: `--` is missing before the command to run\nhint: "
@@ -380,7 +402,12 @@ func TestMisplacedDashesAndFlagsGetHint(t *testing.T) {
 		for i := range words {
 			words[i] = strings.ReplaceAll(words[i], "_", " ")
 		}
-		exit := app.Main(append([]string{"t"}, words...), IO{Stdin: strings.NewReader(""), Stdout: &out, Stderr: &errOut, Getenv: func(string) string { return "" }})
+		exit := app.Main(append([]string{"t"}, words...), IO{
+			Stdin:  strings.NewReader(""),
+			Stdout: &out,
+			Stderr: &errOut,
+			Getenv: func(string) string { return "" },
+		})
 		if exit != fault.Usage || errOut.String() != want {
 			t.Errorf("%s: exit %d, %q, want %q", line, exit, errOut.String(), want)
 		}
@@ -391,7 +418,8 @@ func TestDistanceCountsTypos(t *testing.T) {
 	for _, tt := range []struct {
 		a, b string
 		want int
-	}{{"", "", 0}, {"ls", "ls", 0}, {"sl", "ls", 1}, {"sesions", "sessions", 1}, {"exex", "exec", 1}, {"kitten", "sitting", 3}, {"", "abc", 3}, {"abc", "", 3}} {
+	}{{"", "", 0}, {"ls", "ls", 0}, {"sl", "ls", 1}, {"sesions", "sessions", 1},
+		{"exex", "exec", 1}, {"kitten", "sitting", 3}, {"", "abc", 3}, {"abc", "", 3}} {
 		if got := distance(tt.a, tt.b); got != tt.want {
 			t.Errorf("%q to %q: %d, want %d", tt.a, tt.b, got, tt.want)
 		}

@@ -38,7 +38,8 @@ type manPage struct {
 func (a *App) manual(section string) (pages []*manPage) {
 	begin := func(name, section, summary string) *manPage {
 		p := &manPage{name: name, section: section}
-		fmt.Fprintf(p, ".TH %s %s \"\" \"%s\"\n.nh\n.ad l\n.SH NAME\n%s \\- %s\n", roff(strings.ToUpper(name)), section, roff(a.Name+" "+a.Version), roff(name), roff(summary))
+		fmt.Fprintf(p, ".TH %s %s \"\" \"%s\"\n.nh\n.ad l\n.SH NAME\n%s \\- %s\n",
+			roff(strings.ToUpper(name)), section, roff(a.Name+" "+a.Version), roff(name), roff(summary))
 		pages = append(pages, p)
 		return p
 	}

@@ -24,8 +24,15 @@ var (
 // CompletionCommand returns the command that prints the completion script of a program. The script calls
 // the hidden __complete command (see CompleteCommand).
 func CompletionCommand(group string) *Command {
-	return &Command{Name: "completion", Group: group, Args: "SHELL", Summary: "print the completion script for bash, zsh or fish", Min: 1, Max: 1, NoConfig: true,
-		Help: "If you installed fleet from a package or with make install, your shell already finds the script. Otherwise, load the script in your shell's startup file.",
+	return &Command{
+		Name:     "completion",
+		Group:    group,
+		Args:     "SHELL",
+		Summary:  "print the completion script for bash, zsh or fish",
+		Min:      1,
+		Max:      1,
+		NoConfig: true,
+		Help:     "If you installed fleet from a package or with make install, your shell already finds the script. Otherwise, load the script in your shell's startup file.",
 		Run: func(_ context.Context, c *Call) error {
 			script, ok := map[string]string{"bash": bashScript, "zsh": zshScript, "fish": fishScript}[c.Arg(0)]
 			if !ok {
@@ -33,7 +40,8 @@ func CompletionCommand(group string) *Command {
 			}
 			_, err := io.WriteString(c.Stdout.Raw(), strings.ReplaceAll(script, "PROGRAM", c.app))
 			return err
-		}}
+		},
+	}
 }
 
 // CompleteCommand returns the hidden command that the completion scripts call. app() returns the

@@ -270,8 +270,9 @@ func (c *Client) unreachable(ctx context.Context, err error) error {
 		own := describeFailure(both.own)
 		if refusal, is := own.(proxyError); is {
 			own = proxyError{
-				error:              refusal.error,
-				forbids:            refusal.forbids && proxy.Forbids(both.plane),                       // if port 443 is allowed, the depot may only be restarting
+				error: refusal.error,
+				forbids: refusal.forbids &&
+					proxy.Forbids(both.plane), // if port 443 is allowed, the depot may only be restarting
 				rejectsCredentials: refusal.rejectsCredentials || proxy.RejectsCredentials(both.plane), // Squid checks the port before the password
 			}
 		}

@@ -49,7 +49,8 @@ func TestReadManyGetsAllFromOlderOrInterruptedDepot(t *testing.T) {
 }
 
 func FuzzReadObjects(f *testing.F) {
-	for _, line := range []string{`{"name":"a","size":1}`, `{"name":"d/x","size":1}`, `{"name":"b","size":1}`, `{"name":"a","size":-1}`, `{"name":"a","size":99999999999}`} {
+	for _, line := range []string{`{"name":"a","size":1}`, `{"name":"d/x","size":1}`,
+		`{"name":"b","size":1}`, `{"name":"a","size":-1}`, `{"name":"a","size":99999999999}`} {
 		f.Add(line + "\nx")
 	}
 	f.Fuzz(func(t *testing.T, answer string) {

@@ -68,7 +68,8 @@ func (op *installer) admit(ctx context.Context) (bool, string, error) {
 		return false, "", op.inst.CredentialLost()
 	}
 	if op.inst.Found.Exposed {
-		return false, "", fault.New(fault.Refused, "credential_exposed", "the agent cannot use %s/credential because other accounts can access the file", op.inst.Dirs.Data).
+		return false, "", fault.New(fault.Refused, "credential_exposed",
+			"the agent cannot use %s/credential because other accounts can access the file", op.inst.Dirs.Data).
 			WithHint("run this on the machine, and install again: %s", hostshell.CommandLine([]string{"chmod", "-R", "go-rwx", op.inst.Dirs.Data}))
 	}
 	return true, a.Machine + " (already admitted)", op.refuseClone(ctx)
@@ -102,7 +103,8 @@ func (op *installer) mayLeave(ctx context.Context, was steps.Admission) error {
 	if op.env.Agree == nil {
 		return nil
 	}
-	yes, err := op.env.Agree(ctx, state+".", "The machine will be removed from that plane. It keeps its workspaces and sessions.", "Move it to "+op.env.PlaneURL)
+	yes, err := op.env.Agree(ctx, state+".",
+		"The machine will be removed from that plane. It keeps its workspaces and sessions.", "Move it to "+op.env.PlaneURL)
 	if err == nil && !yes {
 		return refusal
 	}
@@ -148,7 +150,8 @@ func (op *installer) withReturnHint(cause error) error {
 	if op.leaves == "" || !op.inst.NewCredential {
 		return cause
 	}
-	return steps.AddHint(cause, "the machine has left its old plane; to move it back, run: "+op.inst.Conn.Destination().Command("install", "--replace", "--plane", op.leaves))
+	return steps.AddHint(cause, "the machine has left its old plane; to move it back, run: "+
+		op.inst.Conn.Destination().Command("install", "--replace", "--plane", op.leaves))
 }
 
 // TypedName returns the name for a new machine if the person has typed its host as one word, such as web01, and otherwise "".

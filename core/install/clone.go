@@ -39,7 +39,8 @@ func (op *installer) refuseClone(ctx context.Context) error {
 	newID := agentpath.PerHost(op.inst.Dirs.Data) && path.Base(op.inst.Dirs.Data) != steps.HostOf(op.inst.Facts).Digest
 	allNew := l.Host != "" && newID && op.opts.Name != "" && op.opts.Name != row.Name
 	if row.CloneSuspected || (allNew && Running(row)) {
-		return fault.New(fault.Refused, "clone_suspected", "%s has the identity of %s (%s), which also appears to be running on another host", op.opts.Host, row.Name, row.ID).
+		return fault.New(fault.Refused, "clone_suspected",
+			"%s has the identity of %s (%s), which also appears to be running on another host", op.opts.Host, row.Name, row.ID).
 			WithHint("if this host is a copy, run the following command on it, and then install again: %s\nif this host is the original, run: %s",
 				op.inst.AgentdCommand("uninstall"), op.conn.Destination().Command("host", "link", row.ID))
 	}

@@ -70,8 +70,12 @@ func (op *installer) credential(ctx context.Context) (bool, string, error) {
 	if err != nil {
 		return false, "", err
 	}
-	_, err = op.inst.Remote.RunOK(ctx, false, hostshell.Script{Args: []string{op.inst.Dirs.Data, op.version, fmt.Sprint(op.opts.Replace)}, Stdin: bytes.NewReader(doc), StdinSize: int64(len(doc)),
-		Body: `exec "$1/versions/$2/agentd" credential install --data "$1" --replace="$3"`})
+	_, err = op.inst.Remote.RunOK(ctx, false, hostshell.Script{
+		Args:      []string{op.inst.Dirs.Data, op.version, fmt.Sprint(op.opts.Replace)},
+		Stdin:     bytes.NewReader(doc),
+		StdinSize: int64(len(doc)),
+		Body:      `exec "$1/versions/$2/agentd" credential install --data "$1" --replace="$3"`,
+	})
 	clear(doc)
 	if err != nil {
 		return false, "", fmt.Errorf("cannot write the credential: %w", err)
@@ -87,8 +91,12 @@ func (op *installer) repoint(ctx context.Context) (note string, err error) {
 	if err != nil {
 		return "", err
 	}
-	res, err := op.inst.Remote.Script(ctx, hostshell.Script{Args: []string{op.inst.Dirs.Data, op.version}, Stdin: bytes.NewReader(doc), StdinSize: int64(len(doc)),
-		Body: `exec "$1/versions/$2/agentd" credential repoint --data "$1"`})
+	res, err := op.inst.Remote.Script(ctx, hostshell.Script{
+		Args:      []string{op.inst.Dirs.Data, op.version},
+		Stdin:     bytes.NewReader(doc),
+		StdinSize: int64(len(doc)),
+		Body:      `exec "$1/versions/$2/agentd" credential repoint --data "$1"`,
+	})
 	switch {
 	case err != nil:
 		return "", err
@@ -104,7 +112,10 @@ func (op *installer) repoint(ctx context.Context) (note string, err error) {
 // settings. The agent works without these settings, so a failure on the machine produces a note instead of an
 // error.
 func (op *installer) keepLogin(ctx context.Context) (note string, err error) {
-	res, err := op.inst.Remote.Script(ctx, hostshell.Script{Args: []string{op.inst.Dirs.Data, op.version}, Body: `exec "$1/versions/$2/agentd" login --keep --process $$ --data "$1"`})
+	res, err := op.inst.Remote.Script(ctx, hostshell.Script{
+		Args: []string{op.inst.Dirs.Data, op.version},
+		Body: `exec "$1/versions/$2/agentd" login --keep --process $$ --data "$1"`,
+	})
 	if err != nil || ssh.LoginErr(res) == nil {
 		return "", err
 	}

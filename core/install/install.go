@@ -237,7 +237,8 @@ func (o Options) notApplied(row wire.Machine) string {
 		}
 	}
 	if len(labels) > 0 {
-		notes = append(notes, fmt.Sprintf("the machine was already admitted and keeps its labels; to change them, run: fleet label %s %s", row.ID, strings.Join(labels, " ")))
+		notes = append(notes, fmt.Sprintf("the machine was already admitted and keeps its labels; to change them, run: fleet label %s %s",
+			row.ID, strings.Join(labels, " ")))
 	}
 	return strings.Join(notes, "; ")
 }

@@ -164,7 +164,8 @@ func (m *linked) matchOnDisk(ctx context.Context) error {
 			return false, "", err
 		}
 		if onDisk := strings.TrimSpace(string(b)); onDisk != machine {
-			return false, "", fault.New(fault.Refused, "row_mismatch", "the credential on the machine belongs to %q, not to %s", printable.Line(onDisk), machine)
+			return false, "", fault.New(fault.Refused, "row_mismatch",
+				"the credential on the machine belongs to %q, not to %s", printable.Line(onDisk), machine)
 		}
 		m.inst.Machine = machine
 		return false, machine, nil

@@ -40,7 +40,9 @@ func checkPlatform(f *hostshell.Facts, scope string) error {
 	}
 	if scope == agentpath.System {
 		if f.UID != 0 && !f.Sudo {
-			return refuse("no_root", "use --scope user, or allow the account to use sudo without a password; or use --sudo, which installs the agent as root and can prompt for a password", "--scope system requires root, but %s is not root on the machine", f.User)
+			return refuse("no_root",
+				"use --scope user, or allow the account to use sudo without a password; or use --sudo, which installs the agent as root and can prompt for a password",
+				"--scope system requires root, but %s is not root on the machine", f.User)
 		}
 		return checkSystemDisk(f)
 	}
@@ -52,11 +54,13 @@ func checkPlatform(f *hostshell.Facts, scope string) error {
 	case f.NoHome && !path.IsAbs(f.XDGDataHome):
 		return refuse("no_home", "create the home directory for the account, or use --scope system", "the home directory %s does not exist", f.Home)
 	case f.ReadOnly && f.Foreign && strings.HasPrefix(where, f.Home+"/"):
-		return refuse("home_read_only", "use --scope system, or run on the machine: "+hostshell.CommandLine([]string{"sudo", "chown", f.User, where}), "%s belongs to another account", where)
+		return refuse("home_read_only", "use --scope system, or run on the machine: "+hostshell.CommandLine([]string{"sudo", "chown", f.User, where}),
+			"%s belongs to another account", where)
 	case f.ReadOnly:
 		return refuse("home_read_only", "make "+where+" writable for the account, or use --scope system", "%s is read-only", what)
 	case f.NoExec:
-		return refuse("home_noexec", "use --scope system, or set XDG_DATA_HOME on the machine to a directory that is not mounted noexec", "programs cannot run in %s (noexec)", what)
+		return refuse("home_noexec", "use --scope system, or set XDG_DATA_HOME on the machine to a directory that is not mounted noexec",
+			"programs cannot run in %s (noexec)", what)
 	}
 	return nil
 }
@@ -114,7 +118,8 @@ func (op *installer) platform(ctx context.Context) (bool, string, error) {
 	}
 	note, err := inst.JoinHome(ctx, host.places.Others)
 	if len(all) == 1 && all[0].scope != inst.Scope && host.places.Rival == "" {
-		note += fmt.Sprintf("; the account's installation in %s scope remains as a separate machine; to remove it, run: %s", all[0].scope, inst.UninstallCommand(all[0].scope, all[0].machine))
+		note += fmt.Sprintf("; the account's installation in %s scope remains as a separate machine; to remove it, run: %s",
+			all[0].scope, inst.UninstallCommand(all[0].scope, all[0].machine))
 	}
 	return false, fmt.Sprintf("%s, %s scope, %s%s", inst.Facts, inst.Scope, inst.ManagerName(), note), err
 }

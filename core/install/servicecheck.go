@@ -101,7 +101,8 @@ func judgeSELinux(login, env, scope string) (status, detail, remedy string) {
 		return wire.StepWarn, "SELinux confines the account as " + login + ", which might block the agent's programs and socket",
 			"use an unconfined account, or install anyway and then allow the operations that SELinux denied; to list them, run: sudo ausearch -m avc -ts recent"
 	case scope == agentpath.System && !strings.Contains(env, ":bin_t"):
-		return wire.StepWarn, "systemd starts the agent through /usr/bin/env, which needs the SELinux type bin_t but has the context " + env, "sudo restorecon /usr/bin/env"
+		return wire.StepWarn, "systemd starts the agent through /usr/bin/env, which needs the SELinux type bin_t but has the context " +
+			env, "sudo restorecon /usr/bin/env"
 	}
 	return wire.StepOK, "enforcing, and the account is unconfined", ""
 }

@@ -16,7 +16,8 @@ func TestSELinuxProblemsAreNamed(t *testing.T) {
 		{"staff_u:staff_r:staff_t:s0", program, "system", wire.StepWarn, "confines the account as staff_u"},
 	} {
 		if status, detail, _ := judgeSELinux(c.login, c.env, c.scope); status != c.status || !strings.Contains(detail, c.words) {
-			t.Errorf("%v: judgeSELinux(c.login, c.env, c.scope): got status %s, detail %s; want status %v and detail containing %q", c, status, detail, c.status, c.words)
+			t.Errorf("%v: judgeSELinux(c.login, c.env, c.scope): got status %s, detail %s; want status %v and detail containing %q",
+				c, status, detail, c.status, c.words)
 		}
 	}
 }

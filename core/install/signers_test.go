@@ -34,7 +34,14 @@ func machineOnLoopback(t *testing.T) *installer {
 	}
 	t.Cleanup(func() { s.Close() })
 	conn, err := ssh.Dial(t.Context(), ssh.Params{
-		Config: &sshconfig.Config{Alias: "box", HostName: "127.0.0.1", Port: s.Port(), User: s.User(), IdentityFiles: []string{s.KeyPath()}, IdentityFileSet: true},
+		Config: &sshconfig.Config{
+			Alias:           "box",
+			HostName:        "127.0.0.1",
+			Port:            s.Port(),
+			User:            s.User(),
+			IdentityFiles:   []string{s.KeyPath()},
+			IdentityFileSet: true,
+		},
 		Dial: func(ctx context.Context, c *sshconfig.Config) (net.Conn, error) {
 			return new(net.Dialer).DialContext(ctx, "tcp", net.JoinHostPort(c.HostName, strconv.Itoa(c.Port)))
 		},
@@ -82,7 +89,8 @@ func TestInstallByNewOwnerReplacesSigners(t *testing.T) { // R37
 		{"team", other + "\n" + own + " me\n", true, other + "\n" + own + " me\n", ""},
 		{"large team", long + own + "\n", true, long + own + "\n", ""},
 		{"new owner", other + "\n", true, own + "\n", "your key replaces the previous owner's signers (" + fingerprint + ")"},
-		{"admitted machine of somebody else", other + "\n", false, other + "\n", "your key is not one of the machine's signers (" + fingerprint + "); to replace the signers, install with --signers FILE"},
+		{"admitted machine of somebody else", other + "\n", false, other + "\n",
+			"your key is not one of the machine's signers (" + fingerprint + "); to replace the signers, install with --signers FILE"},
 		{"damaged list", "ssh-ed25519 A", true, own + "\n", "your key replaces the previous owner's signers (line 1 is not a public key)"},
 	} {
 		os.Remove(file)

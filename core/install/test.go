@@ -183,7 +183,8 @@ func (t *tester) platform(ctx context.Context, conn *ssh.Conn, scope string) (*h
 	}
 	t.add("shell", wire.StepOK, begin, path.Base(f.Shell)+", script round trip "+f.RoundTrip.Round(time.Millisecond).String(), "")
 	if off := f.ClockOffset; off > f.RoundTrip+2*time.Second || -off > f.RoundTrip+2*time.Second {
-		t.add("clock", wire.StepWarn, begin, fmt.Sprintf("the machine's clock is off by about %s", off.Round(time.Second)), "set the clock, or run an NTP client on the machine")
+		t.add("clock", wire.StepWarn, begin, fmt.Sprintf("the machine's clock is off by about %s", off.Round(time.Second)),
+			"set the clock, or run an NTP client on the machine")
 	}
 	if f.GitVer != "" {
 		t.add("git", wire.StepOK, begin, f.GitVer, "")
@@ -201,7 +202,8 @@ func (t *tester) sftp(ctx context.Context, conn *ssh.Conn) {
 	case err == nil:
 		t.add("sftp", wire.StepOK, begin, "", "")
 	case f.Code == "sessions_exhausted":
-		t.add("sftp", wire.StepWarn, begin, "the server allows only one session per connection, so uploads share it with the shell commands", "set MaxSessions to 10, the default, for faster uploads")
+		t.add("sftp", wire.StepWarn, begin, "the server allows only one session per connection, so uploads share it with the shell commands",
+			"set MaxSessions to 10, the default, for faster uploads")
 	default:
 		t.add("sftp", wire.StepWarn, begin, "no SFTP ("+f.Msg+"), so uploads use cat", "")
 	}

@@ -277,7 +277,8 @@ func (t *Tryout) Reach(ctx context.Context, dial func(ctx context.Context, targe
 		}
 		defer c.Close()
 		if !c.Pinned {
-			return fault.New(fault.HostKey, "host_key_changed", "the transport connected to a host with a different host key: %s", keyDoc(c.SeenKey()).Fingerprint)
+			return fault.New(fault.HostKey, "host_key_changed",
+				"the transport connected to a host with a different host key: %s", keyDoc(c.SeenKey()).Fingerprint)
 		}
 		conns[i] = c
 	}

@@ -113,7 +113,8 @@ func (op *uninstaller) mayDelete(ctx context.Context, missing error) error {
 	case err != nil:
 		return err
 	case op.orphanAt != "" && Running(row):
-		return fault.New(fault.Refused, "agent_elsewhere", "nothing was removed: the agent's files at %s are missing, but %s checked in with the plane recently", op.orphanAt, row.Name).
+		return fault.New(fault.Refused, "agent_elsewhere",
+			"nothing was removed: the agent's files at %s are missing, but %s checked in with the plane recently", op.orphanAt, row.Name).
 			WithHint("to remove only the service, run: %s\nto delete the record, run: fleet delete %s",
 				command.Quote(op.link.UninstallAtHost()...), row.ID)
 	case missing != nil && Running(row):

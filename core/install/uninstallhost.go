@@ -124,7 +124,8 @@ func (op *hostUninstaller) deleteRecord(ctx context.Context) (bool, string, erro
 	_, err := op.env.Plane.Delete(ctx, machine)
 	if err != nil && !steps.UnknownAtPlane(err) {
 		f := fault.Of(err)
-		op.undeleted = fault.New(f.Exit, f.Code, "the agent was removed, but the machine could not be deleted from the plane: %w", err).WithHint("fleet delete %s", machine)
+		op.undeleted = fault.New(f.Exit, f.Code, "the agent was removed, but the machine could not be deleted from the plane: %w", err).
+			WithHint("fleet delete %s", machine)
 		return true, "cannot delete " + machine + " from the plane: " + err.Error(), ctx.Err()
 	}
 	linkErr := op.env.Links.Forget(ctx, machine)

@@ -99,7 +99,8 @@ func (e *Env) UpdateOver(ctx context.Context, conn *ssh.Conn, l sshlink.Link, ru
 		return doc, ErrNothing
 	case m.inst.Found.Skipped == steps.Unreadable:
 		return doc, fault.New(fault.Refused, "held", "cannot read %s, which records the version that automatic updates must skip",
-			path.Join(m.inst.Dirs.Data, agentpath.SkippedVersionFile)).WithHint("run fleet update %s to install version %s anyway", l.Machine, art.Manifest.Version)
+			path.Join(m.inst.Dirs.Data, agentpath.SkippedVersionFile)).
+			WithHint("run fleet update %s to install version %s anyway", l.Machine, art.Manifest.Version)
 	}
 	if err := refuseSkipped(ctx, m.inst, l.Machine, art); err != nil {
 		return doc, err

@@ -46,7 +46,8 @@ func (k agentKey) SignWithAlgorithm(random io.Reader, data []byte, algorithm str
 		return signature, err
 	}
 	if len(signature.Rest) == 0 || signature.Rest[0]&userPresent == 0 {
-		return nil, fault.New(fault.Refused, wire.CodeTouchRequired, "the security key %s signs without a touch, which fleet does not accept", ssh.FingerprintSHA256(k.public)).
+		return nil, fault.New(fault.Refused, wire.CodeTouchRequired,
+			"the security key %s signs without a touch, which fleet does not accept", ssh.FingerprintSHA256(k.public)).
 			WithHint("create a key without -O no-touch-required: ssh-keygen -t ed25519-sk")
 	}
 	return signature, nil

@@ -47,6 +47,7 @@ func changeKey(c *command.Call, p *localstate.Plane, touch bool) (ssh.Signer, fu
 	if err == nil {
 		done()
 	}
-	return nil, nil, fault.New(fault.NeedPerson, wire.CodeSignatureRequired, "cannot sign this change: your login key %s is neither in the ssh-agent nor in ~/.ssh", p.Login().Key()).
+	return nil, nil, fault.New(fault.NeedPerson, wire.CodeSignatureRequired,
+		"cannot sign this change: your login key %s is neither in the ssh-agent nor in ~/.ssh", p.Login().Key()).
 		WithHint("log in with fleet login %s --key FILE, and run the command again within ten minutes", command.Quote(p.URL()))
 }

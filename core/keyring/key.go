@@ -67,7 +67,8 @@ func (k *Key) open() error {
 	// only when the machine fetches the order.
 	if fp := k.Plane.Login().Key(); !k.Source.namesKey() && fp != "" && fp != ssh.FingerprintSHA256(signer.PublicKey()) {
 		done()
-		return fault.New(fault.NeedPerson, wire.CodeSignatureRequired, "cannot sign the order: your login key %s is neither in the ssh-agent nor in ~/.ssh", fp).
+		return fault.New(fault.NeedPerson, wire.CodeSignatureRequired,
+			"cannot sign the order: your login key %s is neither in the ssh-agent nor in ~/.ssh", fp).
 			WithHint("specify the key with --sign-key FILE")
 	}
 	k.Signer = signer

@@ -123,7 +123,8 @@ func (k *keyring) noKey(flag string) error {
 		return f.WithHint("load your key into ssh-agent first: %s", hint)
 	}
 	if k.agentErr != nil { // the agent may have a key, so ErrNoKey is not the cause
-		return fault.New(fault.Usage, "no_key", "%s", ErrNoKey).WithHint("cannot connect to the ssh-agent: %s; start the ssh-agent, or specify a key file with %s", k.agentErr, flag)
+		return fault.New(fault.Usage, "no_key", "%s", ErrNoKey).
+			WithHint("cannot connect to the ssh-agent: %s; start the ssh-agent, or specify a key file with %s", k.agentErr, flag)
 	}
 	return fault.New(fault.Usage, "no_key", "%w", ErrNoKey).WithHint("create a key with ssh-keygen -t ed25519, or specify a key file with %s", flag)
 }

@@ -39,7 +39,8 @@ func SignStatement(c *command.Call, p *localstate.Plane, file string, text []byt
 		}
 		what = "the plane's root is " + pin
 	}
-	c.Notef("using the key %s to sign the statement that %s (version %d, for the machines that reach the plane at %s)", ssh.FingerprintSHA256(key.PublicKey()), what, st.Version, strings.Join(st.Planes, ", "))
+	c.Notef("using the key %s to sign the statement that %s (version %d, for the machines that reach the plane at %s)",
+		ssh.FingerprintSHA256(key.PublicKey()), what, st.Version, strings.Join(st.Planes, ", "))
 	sig, err := artifact.Sign(text, key, wire.NamespaceMaterial)
 	return string(sig), err
 }

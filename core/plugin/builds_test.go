@@ -90,7 +90,8 @@ func TestOldCopyThatHidesNewerPluginIsReported(t *testing.T) {
 		catalog.Dirs = append(catalog.Dirs, system.Dirs[1])
 		builds, warnings, err := catalog.BuildsFor(runtime.GOOS, runtime.GOARCH)
 		if runtime.GOOS == "linux" && (err != nil || len(builds) != 1 || (len(warnings) == 1) != c.warns) {
-			t.Errorf("%s: BuildsFor: got builds %v, warnings %q, error %v; want one build, with a warning only if it hides a newer one", c.packaged, builds, warnings, err)
+			t.Errorf("%s: BuildsFor: got builds %v, warnings %q, error %v; want one build, with a warning only if it hides a newer one",
+				c.packaged, builds, warnings, err)
 		}
 	}
 }

@@ -101,7 +101,9 @@ func (c *Catalog) Test(ctx context.Context, path string, g Ground) (TestDoc, err
 }
 
 // tryOut starts the plugin and runs the checks for that kind of plugin. The returned function stops the plugin.
-func (c *Catalog) tryOut(ctx context.Context, f Found, g Ground, add func(...conformance.Check), outcome func(string, error) bool) (end func() error, err error) {
+func (c *Catalog) tryOut(
+	ctx context.Context, f Found, g Ground, add func(...conformance.Check), outcome func(string, error) bool,
+) (end func() error, err error) {
 	d := f.Entry.Description
 	switch f.Kind {
 	case sdk.KindProbe:
@@ -143,7 +145,9 @@ type Hops interface {
 }
 
 // tryTransport tests each connection method in the transport's Description.Ways.
-func (c *Catalog) tryTransport(ctx context.Context, f Found, g Ground, add func(...conformance.Check), outcome func(string, error) bool) (end func() error, err error) {
+func (c *Catalog) tryTransport(
+	ctx context.Context, f Found, g Ground, add func(...conformance.Check), outcome func(string, error) bool,
+) (end func() error, err error) {
 	if err := CheckOptions(f.Entry.Description, g.Options); err != nil {
 		return nil, err
 	}

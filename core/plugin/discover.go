@@ -243,7 +243,8 @@ func (c *Catalog) speaks(d sdk.Description) (code, why, hint string) {
 	}
 	theirs := strings.Join(d.Protocols, ", ")
 	if newest > sdk.ProtocolVersion {
-		return CodeTooNew, fmt.Sprintf("it supports %s, but this version of fleet supports only %s", theirs, ours), "upgrade fleet, or install an older version of the plugin"
+		return CodeTooNew, fmt.Sprintf("it supports %s, but this version of fleet supports only %s",
+			theirs, ours), "upgrade fleet, or install an older version of the plugin"
 	}
 	return CodeTooOld, fmt.Sprintf("it supports %s, but this version of fleet supports only %s", theirs, ours), "upgrade the plugin"
 }

@@ -270,7 +270,8 @@ func TestFirstPartyPluginsPassConformanceChecks(t *testing.T) {
 	c, d := home(t)
 	withOwn(t, d)
 	paths := []string{filepath.Join(built(t), "fleet-probe-acme")}
-	for _, n := range []string{"fleet-probe-host", "fleet-service-systemd", "fleet-service-launchd", "fleet-service-openrc", "fleet-service-plain", "fleet-transport-direct"} {
+	for _, n := range []string{"fleet-probe-host", "fleet-service-systemd", "fleet-service-launchd",
+		"fleet-service-openrc", "fleet-service-plain", "fleet-transport-direct"} {
 		paths = append(paths, filepath.Join(d, "own", n))
 	}
 	for _, p := range paths {

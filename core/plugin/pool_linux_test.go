@@ -88,7 +88,9 @@ func dialProgram(t *testing.T, pool *plugin.Pool) program {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { transport.Close() })
-	conn, _, err := transport.Dial(ctx, sdk.Target{Proxy: sdk.Proxy{Command: `sh -c 'echo $$ >&2; printf .; cat; exec sleep 600'`, Environ: []string{"PATH=" + os.Getenv("PATH")}}})
+	conn, _, err := transport.Dial(ctx, sdk.Target{
+		Proxy: sdk.Proxy{Command: `sh -c 'echo $$ >&2; printf .; cat; exec sleep 600'`, Environ: []string{"PATH=" + os.Getenv("PATH")}},
+	})
 	if err != nil {
 		t.Fatal(err)
 	}

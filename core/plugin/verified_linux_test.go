@@ -44,7 +44,8 @@ func alter(t *testing.T, path string) {
 		t.Fatal(err)
 	}
 	content[len(content)-1]++
-	err = errors.Join(os.Chmod(path, 0o700), os.WriteFile(path, content, 0), os.Chmod(path, before.Mode()), os.Chtimes(path, before.ModTime(), before.ModTime()))
+	err = errors.Join(os.Chmod(path, 0o700), os.WriteFile(path, content, 0),
+		os.Chmod(path, before.Mode()), os.Chtimes(path, before.ModTime(), before.ModTime()))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -79,7 +80,14 @@ func TestKeptCopyServesLaterProcesses(t *testing.T) { // R40
 	path := withBad(t, first, "fine")
 	kept := filepath.Join(d, plugin.KeptDirName)
 	later := func() *plugin.Catalog {
-		return &plugin.Catalog{Dirs: first.Dirs, PersonLock: first.PersonLock, RunBase: first.RunBase, Version: first.Version, Limits: first.Limits, KeepDir: kept}
+		return &plugin.Catalog{
+			Dirs:       first.Dirs,
+			PersonLock: first.PersonLock,
+			RunBase:    first.RunBase,
+			Version:    first.Version,
+			Limits:     first.Limits,
+			KeepDir:    kept,
+		}
 	}
 	content, err := os.ReadFile(path)
 	if err != nil {

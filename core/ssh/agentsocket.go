@@ -169,7 +169,10 @@ func (a *AgentSocket) Bridged() bool {
 // checkSocket is called after the server has refused a channel to the socket. It returns nil if the
 // socket exists, and otherwise an error that says what is wrong.
 func (a *AgentSocket) checkSocket(ctx context.Context, socket string) error {
-	r, err := a.conn.Run(ctx, hostshell.Script{Args: []string{a.dirs.Data, path.Join(a.dirs.Runtime, socket), agentpath.SharedRuntime, "refused"}, Body: socketScript})
+	r, err := a.conn.Run(ctx, hostshell.Script{
+		Args: []string{a.dirs.Data, path.Join(a.dirs.Runtime, socket), agentpath.SharedRuntime, "refused"},
+		Body: socketScript,
+	})
 	if err != nil {
 		return err
 	}

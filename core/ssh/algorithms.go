@@ -66,7 +66,8 @@ func choose(c *sshconfig.Config, keyword string, asked, supported []string) ([]s
 		if keyword == "KexAlgorithms" {
 			hint += "\n" + defaultExchangesHint
 		}
-		return nil, fault.New(fault.Unreachable, "algorithms", "cannot connect to %s: %s is %s, and fleet supports none of these", c, keyword, strings.Join(asked, ",")).
+		return nil, fault.New(fault.Unreachable, "algorithms",
+			"cannot connect to %s: %s is %s, and fleet supports none of these", c, keyword, strings.Join(asked, ",")).
 			WithHint("%s", hint)
 	}
 	return out, nil
@@ -153,7 +154,8 @@ func rsaBits(key ssh.PublicKey) int {
 // RequiredRSASize.
 func checkHostKeySize(c *sshconfig.Config, key ssh.PublicKey) error {
 	if bits := rsaBits(key); bits > 0 && bits < c.RequiredRSASize {
-		return fault.New(fault.HostKey, "host_key_size", "cannot connect to %s: its host key has %d bits, but RequiredRSASize is %d", c, bits, c.RequiredRSASize)
+		return fault.New(fault.HostKey, "host_key_size",
+			"cannot connect to %s: its host key has %d bits, but RequiredRSASize is %d", c, bits, c.RequiredRSASize)
 	}
 	return nil
 }

@@ -48,9 +48,14 @@ func allAlgorithms(conf *ssh.ClientConfig, c *sshconfig.Config) error {
 func TestConfiguredAlgorithmsKeepTheirOrder(t *testing.T) {
 	conf := &ssh.ClientConfig{}
 	c := &sshconfig.Config{HostName: "box", Port: 22, User: "u", RekeyLimit: 1 << 20,
-		KexAlgorithms: []string{"sntrup761x25519-sha512@openssh.com", "diffie-hellman-group16-sha512", "curve25519-sha256@libssh.org", "diffie-hellman-group1-sha1"},
-		Ciphers:       []string{"aes256-ctr", "nothing@example", "aes128-cbc", "aes128-gcm@openssh.com"},
-		MACs:          []string{"umac-64@openssh.com", "hmac-sha2-512"},
+		KexAlgorithms: []string{
+			"sntrup761x25519-sha512@openssh.com",
+			"diffie-hellman-group16-sha512",
+			"curve25519-sha256@libssh.org",
+			"diffie-hellman-group1-sha1",
+		},
+		Ciphers: []string{"aes256-ctr", "nothing@example", "aes128-cbc", "aes128-gcm@openssh.com"},
+		MACs:    []string{"umac-64@openssh.com", "hmac-sha2-512"},
 		// Unsupported host key algorithms are ignored.
 		HostKeyAlgorithms: []string{"sk-ssh-moon", ssh.KeyAlgoRSASHA256, ssh.KeyAlgoED25519}}
 	if err := allAlgorithms(conf, c); err != nil {
@@ -131,8 +136,9 @@ func TestKeysAreOfferedAsConfigured(t *testing.T) {
 		algos []string // the expected signature algorithms of an RSA key
 		taken bool
 	}{
-		"RSA signs only with SHA-2":             {big, nil, 0, []string{ssh.KeyAlgoRSASHA512, ssh.KeyAlgoRSASHA256}, true},
-		"RSA in the order configured":           {big, []string{ssh.KeyAlgoRSASHA256, ssh.KeyAlgoRSASHA512}, 0, []string{ssh.KeyAlgoRSASHA256, ssh.KeyAlgoRSASHA512}, true},
+		"RSA signs only with SHA-2": {big, nil, 0, []string{ssh.KeyAlgoRSASHA512, ssh.KeyAlgoRSASHA256}, true},
+		"RSA in the order configured": {big, []string{ssh.KeyAlgoRSASHA256, ssh.KeyAlgoRSASHA512},
+			0, []string{ssh.KeyAlgoRSASHA256, ssh.KeyAlgoRSASHA512}, true},
 		"only SHA-1 is allowed":                 {big, []string{ssh.KeyAlgoRSA}, 0, nil, false},
 		"RSA is not in the list":                {big, []string{ssh.KeyAlgoED25519}, 0, nil, false},
 		"RSA is too small":                      {big, nil, 3072, nil, false},

@@ -399,9 +399,11 @@ func (a *auth) hint(keyRefused bool) string {
 	case len(a.offered) == 0:
 		return "no SSH key is available: set IdentityFile in ~/.ssh/config, load a key into ssh-agent, or create one with ssh-keygen and add its public key to the account's authorized_keys on the host"
 	case keyRefused && len(a.offered) == 1:
-		return fmt.Sprintf("the host refused %s: add its .pub file to authorized_keys on the host, or specify another key with IdentityFile in ~/.ssh/config", a.offered[0])
+		return fmt.Sprintf("the host refused %s: add its .pub file to authorized_keys on the host, or specify another key with IdentityFile in ~/.ssh/config",
+			a.offered[0])
 	case keyRefused:
-		return fmt.Sprintf("the host refused these keys: add the .pub file of one of them to authorized_keys on the host, or specify another key with IdentityFile in ~/.ssh/config\n%s", strings.Join(a.offered, "\n"))
+		return fmt.Sprintf("the host refused these keys: add the .pub file of one of them to authorized_keys on the host, or specify another key with IdentityFile in ~/.ssh/config\n%s",
+			strings.Join(a.offered, "\n"))
 	}
 	return ""
 }

@@ -53,7 +53,14 @@ func operatorFor(t testing.TB, s *loopback.Server) side {
 	t.Helper()
 	pins := hostkey.OpenStore(t.TempDir())
 	return side{pins: pins, params: fleetssh.Params{
-		Config: &sshconfig.Config{Alias: "box", HostName: "127.0.0.1", Port: s.Port(), User: s.User(), IdentityFiles: []string{s.KeyPath()}, IdentityFileSet: true},
+		Config: &sshconfig.Config{
+			Alias:           "box",
+			HostName:        "127.0.0.1",
+			Port:            s.Port(),
+			User:            s.User(),
+			IdentityFiles:   []string{s.KeyPath()},
+			IdentityFileSet: true,
+		},
 		Dial: func(ctx context.Context, c *sshconfig.Config) (net.Conn, error) {
 			return new(net.Dialer).DialContext(ctx, "tcp", net.JoinHostPort(c.HostName, strconv.Itoa(c.Port)))
 		},
@@ -170,8 +177,18 @@ func TestScriptsReturnOutputAndExitStatus(t *testing.T) {
 		exit int
 		err  string
 	}{
-		{name: "arguments are exact", s: hostshell.Script{Body: `printf '<%s>' "$@"`, Args: []string{"a b", "it's", "$HOME", "new\nline", "", "é\\"}}, want: "<a b><it's><$HOME><new\nline><><é\\>"},
-		{name: "exit status and standard error", s: hostshell.Script{Body: "echo out; echo first >&2; echo why >&2; exit 7"}, want: "out\n", exit: 7, err: "why"},
+		{
+			name: "arguments are exact",
+			s:    hostshell.Script{Body: `printf '<%s>' "$@"`, Args: []string{"a b", "it's", "$HOME", "new\nline", "", "é\\"}},
+			want: "<a b><it's><$HOME><new\nline><><é\\>",
+		},
+		{
+			name: "exit status and standard error",
+			s:    hostshell.Script{Body: "echo out; echo first >&2; echo why >&2; exit 7"},
+			want: "out\n",
+			exit: 7,
+			err:  "why",
+		},
 		{name: "binary input comes back", s: hostshell.Script{Body: "cat", Stdin: bytes.NewReader(noise)}, want: string(noise)},
 		{name: "small input comes back", s: hostshell.Script{Body: "cat", Input: noise[:5000]}, want: string(noise[:5000])},
 		{name: "input that looks like an option", s: hostshell.Script{Body: "cat", Input: []byte("-----BEGIN")}, want: "-----BEGIN"},
@@ -203,7 +220,8 @@ func TestScriptsReturnOutputAndExitStatus(t *testing.T) {
 	if err != nil || len(r.Stdout) != 1000 || !r.Truncated || r.Exit != 0 {
 		t.Errorf("%d bytes, truncated %v, %v", len(r.Stdout), r.Truncated, err)
 	}
-	if _, err := c.Run(t.Context(), hostshell.Script{Body: "exec sleep 60", Timeout: 50 * time.Millisecond}); fault.Of(err) == nil || fault.Of(err).Code != "timeout" {
+	if _, err := c.Run(t.Context(), hostshell.Script{Body: "exec sleep 60", Timeout: 50 * time.Millisecond}); fault.Of(err) == nil ||
+		fault.Of(err).Code != "timeout" {
 		t.Errorf("err = %v", err)
 	}
 	ctx, cancel := context.WithCancel(t.Context())
@@ -261,7 +279,8 @@ func TestUploadBySFTPOrCat(t *testing.T) {
 	data := make([]byte, 3<<20+17)
 	rand.Read(data)
 	noSFTP := filepath.Join(t.TempDir(), "wrapper")
-	if err := os.WriteFile(noSFTP, []byte("#!/bin/sh\ncase $SSH_ORIGINAL_COMMAND in *sftp*) exit 1;; esac\nexec sh -c \"$SSH_ORIGINAL_COMMAND\"\n"), 0o755); err != nil {
+	if err := os.WriteFile(noSFTP,
+		[]byte("#!/bin/sh\ncase $SSH_ORIGINAL_COMMAND in *sftp*) exit 1;; esac\nexec sh -c \"$SSH_ORIGINAL_COMMAND\"\n"), 0o755); err != nil {
 		t.Fatal(err)
 	}
 	for name, extra := range map[string]string{"sftp": "", "cat": "ForceCommand " + noSFTP} {

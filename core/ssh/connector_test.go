@@ -37,10 +37,13 @@ func TestTrustSaysWhyThereIsNoEvidence(t *testing.T) { // R2
 		key         ssh.PublicKey
 		why, hint   string
 	}{
-		"no line":               {filepath.Join(dir, "none"), hostkey.ByKnownHosts, host.PublicKey(), "no known_hosts file has this key", "--fingerprint SHA256:"},
-		"expired certificate":   {known, hostkey.ByKnownHosts, expired, "is not valid: it expired at ", "--fingerprint SHA256:"},
-		"authority instead":     {known, hostkey.ByKnownHosts, valid, known + ":1 lists the authority that signed the host's certificate", "on that basis, use --trust cert-authority"},
-		"no certificate":        {known, hostkey.ByCertAuthority, host.PublicKey(), "the host presented no certificate from the authority in " + known + ":1", "--fingerprint SHA256:"},
+		"no line": {filepath.Join(dir, "none"), hostkey.ByKnownHosts,
+			host.PublicKey(), "no known_hosts file has this key", "--fingerprint SHA256:"},
+		"expired certificate": {known, hostkey.ByKnownHosts, expired, "is not valid: it expired at ", "--fingerprint SHA256:"},
+		"authority instead": {known, hostkey.ByKnownHosts, valid,
+			known + ":1 lists the authority that signed the host's certificate", "on that basis, use --trust cert-authority"},
+		"no certificate": {known, hostkey.ByCertAuthority, host.PublicKey(),
+			"the host presented no certificate from the authority in " + known + ":1", "--fingerprint SHA256:"},
 		"expired for authority": {known, hostkey.ByCertAuthority, expired, "is not valid: it expired at ", "--fingerprint SHA256:"},
 	} {
 		p, err := newPeer(&sshconfig.Config{Alias: "box", HostName: "box", Port: 22, User: "dana", UserKnownHostsFiles: []string{c.file}},

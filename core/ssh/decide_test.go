@@ -36,10 +36,14 @@ func TestWhatConfirmsNewHostKey(t *testing.T) { // R2
 		"no terminal":             {want: unknown},
 		"known_hosts":             {evidence: listed, trust: hostkey.ByKnownHosts},
 		"known_hosts, no --trust": {evidence: listed, want: unknown},
-		"known_hosts, conflict":   {evidence: append(listed, hostkey.Evidence{Kind: hostkey.EvidenceOther}), trust: hostkey.ByKnownHosts, want: "host_key_changed"},
-		"unchanged":               {unchanged: true, trust: hostkey.ByUnchanged},
-		"unchanged, no --trust":   {unchanged: true, want: unknown},
-		"changed":                 {trust: hostkey.ByUnchanged, want: unknown},
+		"known_hosts, conflict": {
+			evidence: append(listed, hostkey.Evidence{Kind: hostkey.EvidenceOther}),
+			trust:    hostkey.ByKnownHosts,
+			want:     "host_key_changed",
+		},
+		"unchanged":             {unchanged: true, trust: hostkey.ByUnchanged},
+		"unchanged, no --trust": {unchanged: true, want: unknown},
+		"changed":               {trust: hostkey.ByUnchanged, want: unknown},
 	} {
 		k := new(Connector)
 		if c.answer != "" {
@@ -54,7 +58,11 @@ func TestWhatConfirmsNewHostKey(t *testing.T) { // R2
 
 func TestTransportIsServedOnlyInOrderAndWhileDialing(t *testing.T) { // R2, R40
 	at := func(host string) *sshconfig.Config { return &sshconfig.Config{User: "dana", HostName: host, Port: 22} }
-	route := &Route{Chain: &sshconfig.Chain{Target: at("box"), Jumps: []*sshconfig.Config{at("a"), at("b")}}, Pins: hostkey.OpenStore(t.TempDir()), Notef: t.Logf}
+	route := &Route{
+		Chain: &sshconfig.Chain{Target: at("box"), Jumps: []*sshconfig.Config{at("a"), at("b")}},
+		Pins:  hostkey.OpenStore(t.TempDir()),
+		Notef: t.Logf,
+	}
 	route.Decide = func(context.Context, hostkey.SeenKey) (string, error) { return hostkey.ByPrompt, nil }
 	h, err := newTransportHost(route)
 	if err != nil {

@@ -82,7 +82,8 @@ func TestConfiguredKeyComesBeforeAgentKeys(t *testing.T) {
 		c.IdentityAgent, c.IdentityFiles, c.IdentityFileSet = agentOf(t, 8), nil, false
 	})
 	_, err := fleetssh.Dial(t.Context(), o.params)
-	if f := fault.Of(err); f == nil || f.Exit != fault.Unreachable || f.Code != "auth_failed" || !strings.Contains(f.Msg, "Too many authentication failures") || !strings.Contains(f.Hint, "IdentitiesOnly") {
+	if f := fault.Of(err); f == nil || f.Exit != fault.Unreachable || f.Code != "auth_failed" ||
+		!strings.Contains(f.Msg, "Too many authentication failures") || !strings.Contains(f.Hint, "IdentitiesOnly") {
 		t.Errorf("%v", err)
 	}
 }
@@ -311,7 +312,8 @@ func TestNextKeyIsTriedWhenOneDoesNotSign(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	second, err := loopback.Start(t.Context(), loopback.Options{AuthorizedKeys: []string{strings.TrimSpace(string(ssh.MarshalAuthorizedKey(signer.PublicKey())))}})
+	second, err := loopback.Start(t.Context(),
+		loopback.Options{AuthorizedKeys: []string{strings.TrimSpace(string(ssh.MarshalAuthorizedKey(signer.PublicKey())))}})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -25,7 +25,8 @@ func (a *AgentSocket) LoginToken(ctx context.Context) (secret.Text, error) {
 		args = append(args, a.Person)
 	}
 	r, err := a.conn.runAtOnce(ctx, hostshell.Script{Args: args, Timeout: agentDialTimeout, MaxStdout: 256,
-		Body: `[ -x "$1/current/agentd" ] || exit 2; export ` + wire.ClaimedPersonVariable + `="$3"; exec "$1/current/agentd" login --process $$ --data "$1" --runtime "$2"`})
+		Body: `[ -x "$1/current/agentd" ] || exit 2; export ` + wire.ClaimedPersonVariable +
+			`="$3"; exec "$1/current/agentd" login --process $$ --data "$1" --runtime "$2"`})
 	if err != nil {
 		return secret.Text{}, err
 	}

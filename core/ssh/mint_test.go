@@ -51,7 +51,8 @@ func serveMint(t *testing.T, dir string, requests int, answer string) <-chan err
 func TestTokenAndIdentityTakeOneRoundTrip(t *testing.T) { // R5
 	c := operator(t, server(t, "")).confirmed(t)
 	dir := t.TempDir()
-	served := serveMint(t, dir, 2, "HTTP/1.1 200 OK\r\nContent-Length: 17\r\n\r\n{\"machine\":\"m_1\"}HTTP/1.1 200 OK\r\nContent-Length: 13\r\n\r\n{\"token\":\"t\"}")
+	served := serveMint(t, dir, 2,
+		"HTTP/1.1 200 OK\r\nContent-Length: 17\r\n\r\n{\"machine\":\"m_1\"}HTTP/1.1 200 OK\r\nContent-Length: 13\r\n\r\n{\"token\":\"t\"}")
 	tok, id, err := fleetssh.NewAgentSocket(c, agentpath.Dirs{Runtime: dir}, "", t.Logf).MintAndIdentify(t.Context())
 	if err := errors.Join(err, <-served); err != nil || tok.Reveal() != "t" || id.Machine != "m_1" {
 		t.Errorf("MintAndIdentify: got %+v, error %v; want the token and machine m_1", id, err)

@@ -94,7 +94,8 @@ func (p *Peer) HostKeyAlgorithms() ([]string, error) {
 	}
 	return nil, fault.New(fault.HostKey, "host_key_type", "cannot connect to %s: its pinned host key has the type %s, but HostKeyAlgorithms allows only %s",
 		p.Config, p.pinnedTypes(), strings.Join(p.Config.HostKeyAlgorithms, ",")).
-		WithHint("add %s to HostKeyAlgorithms, or pin a key of an allowed type:\n%s", pinned[0], trustCommand(hostkey.SeenKey{Host: p.Config.String(), Args: p.Args}))
+		WithHint("add %s to HostKeyAlgorithms, or pin a key of an allowed type:\n%s",
+			pinned[0], trustCommand(hostkey.SeenKey{Host: p.Config.String(), Args: p.Args}))
 }
 
 func (p *Peer) pinnedTypes() string {

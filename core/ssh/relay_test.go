@@ -32,7 +32,12 @@ func TestDepotCannotAnswerInPlaceOfMachine(t *testing.T) { // R50
 		{"other key", recorded, stranger, authority, false},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			cert := &ssh.Certificate{Key: c.key.PublicKey(), CertType: ssh.HostCert, ValidPrincipals: []string{wire.RelayVerb}, ValidBefore: ssh.CertTimeInfinity}
+			cert := &ssh.Certificate{
+				Key:             c.key.PublicKey(),
+				CertType:        ssh.HostCert,
+				ValidPrincipals: []string{wire.RelayVerb},
+				ValidBefore:     ssh.CertTimeInfinity,
+			}
 			signed := cert.SignCert(rand.Reader, c.by)
 			hostKey, certified := ssh.NewCertSigner(cert, c.key)
 			listener, err := net.Listen("tcp", "127.0.0.1:0")

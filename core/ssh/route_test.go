@@ -160,7 +160,8 @@ func TestNoLoginToUnconfirmedJumpHost(t *testing.T) { // R2
 	}
 	_, err := w.dial()
 	f := fault.Of(err)
-	if f == nil || f.Exit != fault.HostKey || f.Code != "host_key_unknown" || !strings.Contains(f.Msg, "jump host "+places[1].String()) || !strings.Contains(f.Hint, "fleet trust h2 -J h1 --fingerprint SHA256:") {
+	if f == nil || f.Exit != fault.HostKey || f.Code != "host_key_unknown" || !strings.Contains(f.Msg, "jump host "+places[1].String()) ||
+		!strings.Contains(f.Hint, "fleet trust h2 -J h1 --fingerprint SHA256:") {
 		t.Fatalf("%v", err)
 	}
 	if strings.Join(w.keys, "; ") != `h1 "" true; h2 "" false` {
@@ -217,7 +218,8 @@ func TestChangedJumpHostKeyStopsDial(t *testing.T) { // R2
 	}
 	_, err := w.dial()
 	f := fault.Of(err)
-	if f == nil || f.Exit != fault.HostKey || f.Code != "host_key_changed" || !strings.Contains(f.Msg, "jump host ") || !strings.Contains(f.Msg, "host key changed: ") || !strings.Contains(f.Hint, "fleet trust h1 --fingerprint") {
+	if f == nil || f.Exit != fault.HostKey || f.Code != "host_key_changed" || !strings.Contains(f.Msg, "jump host ") ||
+		!strings.Contains(f.Msg, "host key changed: ") || !strings.Contains(f.Hint, "fleet trust h1 --fingerprint") {
 		t.Errorf("%v", err)
 	}
 	if strings.Contains(first.Log(), "publickey") {
@@ -311,11 +313,17 @@ func TestJumpHostErrorsNameHostAndHint(t *testing.T) { // R32
 		words, hint string
 		at          int
 	}{
-		"an encrypted key":     {func(c *sshconfig.Chain) { c.Jumps[0].IdentityFiles = []string{encrypted} }, "cannot log in to %s: Permission denied (publickey)", "load this key into ssh-agent first", 0},
+		"an encrypted key": {func(c *sshconfig.Chain) {
+			c.Jumps[0].IdentityFiles = []string{encrypted}
+		}, "cannot log in to %s: Permission denied (publickey)", "load this key into ssh-agent first", 0},
 		"no server":            {func(c *sshconfig.Chain) { c.Jumps[0].Port = port }, "jump host %s: dial tcp", "", 0},
 		"nothing gets through": {func(c *sshconfig.Chain) {}, "jump host %s: cannot forward the connection to 127.0.0.1:", "AllowTcpForwarding", 1},
-		"algorithms":           {func(c *sshconfig.Chain) { c.Jumps[1].Ciphers = []string{"rot13"} }, "cannot connect to %s: Ciphers is rot13", "fleet supports", 1},
-		"passwords only":       {func(c *sshconfig.Chain) { c.Jumps[0].PreferredAuthentications = []string{"password"} }, "cannot log in to %s: PreferredAuthentications is password", "", 0},
+		"algorithms": {func(c *sshconfig.Chain) {
+			c.Jumps[1].Ciphers = []string{"rot13"}
+		}, "cannot connect to %s: Ciphers is rot13", "fleet supports", 1},
+		"passwords only": {func(c *sshconfig.Chain) {
+			c.Jumps[0].PreferredAuthentications = []string{"password"}
+		}, "cannot log in to %s: PreferredAuthentications is password", "", 0},
 	} {
 		w := newWorld(t, first, second, first)
 		w.route.Chain.Target.User = "another"
@@ -323,7 +331,8 @@ func TestJumpHostErrorsNameHostAndHint(t *testing.T) { // R32
 		c.change(w.route.Chain)
 		_, err := w.dial()
 		f := fault.Of(err)
-		if f == nil || f.Exit != fault.Unreachable || !strings.Contains(f.Msg, fmt.Sprintf(c.words, w.route.Chain.Jumps[c.at])) || !strings.Contains(f.Hint, c.hint) {
+		if f == nil || f.Exit != fault.Unreachable ||
+			!strings.Contains(f.Msg, fmt.Sprintf(c.words, w.route.Chain.Jumps[c.at])) || !strings.Contains(f.Hint, c.hint) {
 			t.Errorf("%s: %v (%v)", what, err, f)
 		}
 	}

@@ -174,7 +174,12 @@ func TestWhyRefusedFindsCause(t *testing.T) {
 		"a long path":                {path: deep + "/s", want: fleetssh.RefusedTooLong},
 		"forbidden":                  {config: "AllowStreamLocalForwarding no", path: short + "/1", listen: true, want: fleetssh.RefusedForbidden},
 		"all forwarding forbidden":   {config: "DisableForwarding yes", path: short + "/2", listen: true, want: fleetssh.RefusedForbidden},
-		"forbidden, and one session": {config: "AllowStreamLocalForwarding no\nMaxSessions 1", path: short + "/3", listen: true, want: fleetssh.RefusedForbidden},
+		"forbidden, and one session": {
+			config: "AllowStreamLocalForwarding no\nMaxSessions 1",
+			path:   short + "/3",
+			listen: true,
+			want:   fleetssh.RefusedForbidden,
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			if tc.listen {

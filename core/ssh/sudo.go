@@ -190,10 +190,12 @@ func (c *Conn) checkRootData(ctx context.Context, sh *shell, end string) error {
 	case found == "":
 		return nil
 	case !strings.HasPrefix(found, "/"):
-		return fault.New(fault.Refused, "unsupported_platform", "%s has no %q in /usr/bin or /bin; fleet does not support sudo on such systems (NixOS, for example)", c.Config, found).
+		return fault.New(fault.Refused, "unsupported_platform",
+			"%s has no %q in /usr/bin or /bin; fleet does not support sudo on such systems (NixOS, for example)", c.Config, found).
 			WithHint("install the agent in your own account, without --sudo")
 	default:
-		return fault.New(fault.Refused, "data_unusable", "%q on %s is writable by a non-root account, so fleet will not run programs from it as root", found, c.Config).
+		return fault.New(fault.Refused, "data_unusable",
+			"%q on %s is writable by a non-root account, so fleet will not run programs from it as root", found, c.Config).
 			WithHint("check the directory's contents, then make root its owner and remove write permission for group and others")
 	}
 }

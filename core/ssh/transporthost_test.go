@@ -19,14 +19,17 @@ func TestTransportReportAboutTargetIsShown(t *testing.T) {
 		"administratively prohibited",
 		"the proxy command ended: exit status 1",
 	} {
-		h, err := newTransportHost(&Route{Chain: &sshconfig.Chain{Target: &sshconfig.Config{User: "dana", HostName: "box", Port: 22, ProxyCommand: "nc box 22"}}})
+		h, err := newTransportHost(&Route{
+			Chain: &sshconfig.Chain{Target: &sshconfig.Config{User: "dana", HostName: "box", Port: 22, ProxyCommand: "nc box 22"}},
+		})
 		if err != nil {
 			t.Fatal(err)
 		}
 		h.Lost(context.Background(), targetID, reason)
 		f := fault.Of(h.explain(context.Background(), errors.New("no stream")))
 		if f.Exit != fault.Unreachable || !strings.Contains(f.Msg, reason) || !strings.Contains(f.Msg, "proxy command") {
-			t.Errorf(`%s: explain: got exit %d, message %s; want exit fault.Unreachable, message containing %q and message containing "proxy command"`, reason, f.Exit, f.Msg, reason)
+			t.Errorf(`%s: explain: got exit %d, message %s; want exit fault.Unreachable, message containing %q and message containing "proxy command"`,
+				reason, f.Exit, f.Msg, reason)
 		}
 	}
 }

@@ -108,8 +108,10 @@ func BenchmarkUpload(b *testing.B) {
 		b.Run(fmt.Sprintf("rtt=%s/scp", rtt), func(b *testing.B) {
 			b.SetBytes(size)
 			for b.Loop() {
-				out, err := exec.CommandContext(b.Context(), "scp", "-q", "-F", "/dev/null", "-i", s.KeyPath(), "-o", "IdentitiesOnly=yes", "-o", "StrictHostKeyChecking=no",
-					"-o", "UserKnownHostsFile=/dev/null", "-P", strconv.Itoa(o.params.Config.Port), file, s.User()+"@127.0.0.1:"+filepath.Join(b.TempDir(), "y")).CombinedOutput()
+				out, err := exec.CommandContext(b.Context(), "scp", "-q", "-F", "/dev/null",
+					"-i", s.KeyPath(), "-o", "IdentitiesOnly=yes", "-o", "StrictHostKeyChecking=no",
+					"-o", "UserKnownHostsFile=/dev/null", "-P", strconv.Itoa(o.params.Config.Port),
+					file, s.User()+"@127.0.0.1:"+filepath.Join(b.TempDir(), "y")).CombinedOutput()
 				if err != nil {
 					b.Fatalf("the command failed: %v, output %s", err, out)
 				}

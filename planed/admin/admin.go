@@ -367,7 +367,8 @@ func (c *Client) Pause(ctx context.Context, dsnFile string) error {
 		if fault.Of(err).Exit == fault.Refused {
 			return err
 		}
-		return fault.New(fault.Refused, wire.CodeConflict, "the running planed did not pause; it may be too old").WithHint("restart or stop planed, and run this command again")
+		return fault.New(fault.Refused, wire.CodeConflict, "the running planed did not pause; it may be too old").
+			WithHint("restart or stop planed, and run this command again")
 	}
 	return nil
 }

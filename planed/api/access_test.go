@@ -29,7 +29,8 @@ func limitedSession(t *testing.T, w *world, person, limits string) (string, erro
 }
 
 func TestLimitedPersonOnlyReadsStatesAndOrders(t *testing.T) { // R8
-	reads := regexp.MustCompile(`^GET /v1/(whoami|names|labels|overview|releases|machines(/{id})?|(orders|batches).*)$|(resolve|events|support|batch-lookup|logout|links)$`)
+	reads := regexp.MustCompile(
+		`^GET /v1/(whoami|names|labels|overview|releases|machines(/{id})?|(orders|batches).*)$|(resolve|events|support|batch-lookup|logout|links)$`)
 	orders := regexp.MustCompile(`^POST /v1/(orders|batches)`)
 	parameter := regexp.MustCompile(`{\w+}`)
 	w := newWorld(t, machine.Policy{})
@@ -42,7 +43,8 @@ func TestLimitedPersonOnlyReadsStatesAndOrders(t *testing.T) { // R8
 				continue
 			}
 			rec := w.do(rt.Method, parameter.ReplaceAllString(rt.Path, "stu"), session, "")
-			if may := reads.MatchString(route) || !view && orders.MatchString(route) && rt.Path != wire.PathOrderDismissals; may == (rec.Code == http.StatusForbidden) {
+			if may := reads.MatchString(route) ||
+				!view && orders.MatchString(route) && rt.Path != wire.PathOrderDismissals; may == (rec.Code == http.StatusForbidden) {
 				t.Errorf("view %t: %s: %d %s", view, route, rec.Code, rec.Body)
 			}
 		}

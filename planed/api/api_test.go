@@ -41,14 +41,33 @@ type world struct {
 
 func newWorld(t testing.TB, policy machine.Policy) *world {
 	t.Helper()
-	w := &world{t: t, clock: storetest.NewClock(time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)), creds: map[string]string{"nobody": ""}, path: filepath.Join(t.TempDir(), "db")}
+	w := &world{
+		t:     t,
+		clock: storetest.NewClock(time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)),
+		creds: map[string]string{"nobody": ""},
+		path:  filepath.Join(t.TempDir(), "db"),
+	}
 	w.start(policy)
 	st := w.store
 	for _, person := range []string{"owner", "member"} { // in this order, because a golden file contains the audit log
 		role := map[string]string{"owner": wire.RoleOwner, "member": wire.RoleMember}[person]
 		inv, sess := secret.New("fi_"), secret.New("fs_")
-		must(t, st.Invite(t.Context(), store.Invitation{Actor: "local:init", Digest: inv.Digest(), Person: person, Role: role, At: w.clock.Now(), ExpiresAt: w.clock.Now().Add(time.Hour)}))
-		_, err := st.Login(t.Context(), store.Login{Fingerprint: "SHA256:" + person, Key: "k", Invitation: inv.Digest(), Session: sess.Digest(), At: w.clock.Now(), ExpiresAt: w.clock.Now().Add(sessionLife)})
+		must(t, st.Invite(t.Context(), store.Invitation{
+			Actor:     "local:init",
+			Digest:    inv.Digest(),
+			Person:    person,
+			Role:      role,
+			At:        w.clock.Now(),
+			ExpiresAt: w.clock.Now().Add(time.Hour),
+		}))
+		_, err := st.Login(t.Context(), store.Login{
+			Fingerprint: "SHA256:" + person,
+			Key:         "k",
+			Invitation:  inv.Digest(),
+			Session:     sess.Digest(),
+			At:          w.clock.Now(),
+			ExpiresAt:   w.clock.Now().Add(sessionLife),
+		})
 		must(t, err)
 		w.creds[person] = sess.Reveal()
 	}
@@ -58,7 +77,13 @@ func newWorld(t testing.TB, policy machine.Policy) *world {
 			scopes = []string{wire.ScopeRead, wire.ScopeRotate, wire.ScopeOrder, wire.ScopeLogs}
 		}
 		tok := secret.New("ft_")
-		must(t, st.CreateToken(t.Context(), store.Token{Name: sc, Owner: "owner", Scopes: scopes, CreatedAt: w.clock.Now(), ExpiresAt: w.clock.Now().Add(time.Hour)}, tok.Digest(), machine.By{Actor: "person:owner"}))
+		must(t, st.CreateToken(t.Context(), store.Token{
+			Name:      sc,
+			Owner:     "owner",
+			Scopes:    scopes,
+			CreatedAt: w.clock.Now(),
+			ExpiresAt: w.clock.Now().Add(time.Hour),
+		}, tok.Digest(), machine.By{Actor: "person:owner"}))
 		w.creds["token:"+sc] = tok.Reveal()
 	}
 	w.id, w.key = w.admit("owner")
@@ -89,7 +114,13 @@ func must(t testing.TB, err error) {
 func (w *world) loginAs(person string) {
 	w.t.Helper()
 	sess := secret.New("fs_")
-	_, err := w.store.Login(w.t.Context(), store.Login{Fingerprint: "SHA256:" + person, Key: "k", Session: sess.Digest(), At: w.clock.Now(), ExpiresAt: w.clock.Now().Add(sessionLife)})
+	_, err := w.store.Login(w.t.Context(), store.Login{
+		Fingerprint: "SHA256:" + person,
+		Key:         "k",
+		Session:     sess.Digest(),
+		At:          w.clock.Now(),
+		ExpiresAt:   w.clock.Now().Add(sessionLife),
+	})
 	must(w.t, err)
 	w.creds[person] = sess.Reveal()
 }
@@ -97,7 +128,11 @@ func (w *world) loginAs(person string) {
 func (w *world) admit(person string) (string, secret.Text) {
 	w.t.Helper()
 	k := secret.New("fm_")
-	a, err := w.store.Admit(w.t.Context(), machine.Admission{By: machine.By{Actor: "person:" + person, Person: person}, Installation: secret.New("").Digest(), Credential: k.Digest()}, w.clock.Now())
+	a, err := w.store.Admit(w.t.Context(), machine.Admission{
+		By:           machine.By{Actor: "person:" + person, Person: person},
+		Installation: secret.New("").Digest(),
+		Credential:   k.Digest(),
+	}, w.clock.Now())
 	must(w.t, err)
 	return a.Row.ID, k
 }
@@ -212,7 +247,8 @@ func TestRoutesAllowOnlyListedPrincipals(t *testing.T) { // R8
 		"POST /v1/orders/claim":           `{}`,
 		"POST /v1/orders/{id}/state":      `{"state":"running"}`,
 		"POST /v1/login":                  `{"url":"https://other.example"}`,
-		"POST /v1/machines":               `{"installation_digest":"` + secret.New("").Digest().Hex() + `","credential_digest":"` + secret.New("").Digest().Hex() + `"}`,
+		"POST /v1/machines": `{"installation_digest":"` + secret.New("").Digest().Hex() +
+			`","credential_digest":"` + secret.New("").Digest().Hex() + `"}`,
 		"POST /v1/machines/{id}/rename":   `{"name":"x"}`,
 		"POST /v1/machines/{id}/labels":   `{"set":{"a":"b"}}`,
 		"POST /v1/machines/{id}/requests": `{"kind":"rotate"}`,
@@ -236,7 +272,8 @@ func TestRoutesAllowOnlyListedPrincipals(t *testing.T) { // R8
 		for kind := range w.creds {
 			before, err := w.store.AuditHead(t.Context())
 			must(t, err)
-			path := strings.NewReplacer("rotations/{kind}", "rotations/gate", "{id}", w.id, "{machine}", w.id, "{name}", "read", "{submitter}", "owner", "{fingerprint}", "SHA256:x").Replace(rt.Path)
+			path := strings.NewReplacer("rotations/{kind}", "rotations/gate", "{id}", w.id, "{machine}",
+				w.id, "{name}", "read", "{submitter}", "owner", "{fingerprint}", "SHA256:x").Replace(rt.Path)
 			rec := w.do(rt.Method, path, w.creds[kind], bodies[name], wire.HeaderCheck, "instance=a; seq=1")
 			got := rec.Code != http.StatusUnauthorized && rec.Code != http.StatusForbidden
 			want := false
@@ -267,7 +304,8 @@ func TestTokensCannotCreateAnything(t *testing.T) { // R8
 		}
 		// The exceptions below create nothing that gives access. That is true of orders too, because a machine runs
 		// an order only if one of its signers has signed it.
-		aboutOrders := strings.HasPrefix(rt.Path, wire.PathOrders) || strings.HasPrefix(rt.Path, wire.PathBatches) || rt.Path == wire.PathReleases || rt.Path == wire.PathBatchLookup
+		aboutOrders := strings.HasPrefix(rt.Path, wire.PathOrders) || strings.HasPrefix(rt.Path, wire.PathBatches) ||
+			rt.Path == wire.PathReleases || rt.Path == wire.PathBatchLookup
 		if rt.Path != wire.PathMachines+"/{id}/requests" && rt.Path != wire.PathRotations+"/{kind}" && !aboutOrders {
 			t.Errorf("%s %s changes something and is open to tokens", rt.Method, rt.Path)
 		}
@@ -311,7 +349,8 @@ func TestBodyCannotChangeOtherMachine(t *testing.T) { // R13
 	w := newWorld(t, machine.Policy{Interval: 30 * time.Second})
 	before := w.row(w.mine)
 	digest := secret.New("fm_").Digest().Hex()
-	body := `{"machine":"` + w.mine + `","id":"` + w.mine + `","name":"` + w.mine + `","owner":"member","lifecycle":{"state":"stopping","reason":"person"},"generation":2,"digest":"` + digest + `","installation_digest":"` + digest + `"}`
+	body := `{"machine":"` + w.mine + `","id":"` + w.mine + `","name":"` + w.mine +
+		`","owner":"member","lifecycle":{"state":"stopping","reason":"person"},"generation":2,"digest":"` + digest + `","installation_digest":"` + digest + `"}`
 	if rec := w.check(w.id, w.key, "instance=a; seq=1; machine="+w.mine, body); rec.Code != http.StatusOK || !strings.Contains(rec.Body.String(), w.id) {
 		t.Fatalf("check: got status %v, body %v; want status 200 and body containing %q", rec.Code, rec.Body, w.id)
 	}
@@ -341,7 +380,8 @@ func TestBadInputIsExplained(t *testing.T) {
 	// order returns the JSON of a valid submission, with another field at its end. If the submission
 	// already has this field, the plane uses the last value.
 	order := func(field string) string {
-		return `{"machine":"` + w.id + `","id":"a","content":"` + d + `","expires_at":"2026-01-03T00:00:00Z","sealed":"` + base64.StdEncoding.EncodeToString(sealedPrefix) + `",` + field + `}`
+		return `{"machine":"` + w.id + `","id":"a","content":"` + d + `","expires_at":"2026-01-03T00:00:00Z","sealed":"` +
+			base64.StdEncoding.EncodeToString(sealedPrefix) + `",` + field + `}`
 	}
 	for _, c := range []struct {
 		method, path, body string
@@ -399,8 +439,10 @@ func TestBadInputIsExplained(t *testing.T) {
 	} {
 		rec := w.do(c.method, c.path, owner, c.body)
 		var e wire.Error
-		if err := json.Unmarshal(rec.Body.Bytes(), &e); err != nil || rec.Code != c.status || e.Error.Code == "" || !strings.Contains(e.Error.Message, c.words) {
-			t.Errorf("%s %.60s %.60s: bad input: got status %d, body %s; want this case's status and message, with a code", c.method, c.path, c.body, rec.Code, rec.Body)
+		if err := json.Unmarshal(rec.Body.Bytes(), &e); err != nil || rec.Code != c.status ||
+			e.Error.Code == "" || !strings.Contains(e.Error.Message, c.words) {
+			t.Errorf("%s %.60s %.60s: bad input: got status %d, body %s; want this case's status and message, with a code",
+				c.method, c.path, c.body, rec.Code, rec.Body)
 		}
 	}
 	// A newer agentd can send fields that this plane does not know.
@@ -485,7 +527,8 @@ func TestCheckAnswerMatchesWireType(t *testing.T) {
 
 func TestDocumentsMatchGoldenFiles(t *testing.T) {
 	w := newWorld(t, machine.Policy{Interval: 30 * time.Second})
-	w.check(w.id, w.key, "instance=a; seq=1", `{"boot":"b","name":"web-1.example","version":"1.4.0","os":"linux","arch":"amd64","scope":"user","service_manager":"systemd","lifecycle":{"state":"running","reason":null},"readiness":{"blockers":[{"code":"linger_disabled","detail":"sessions end at logout","remedy":"loginctl enable-linger"},{"code":"clock_skew","severity":"warn"}]}}`)
+	w.check(w.id, w.key, "instance=a; seq=1",
+		`{"boot":"b","name":"web-1.example","version":"1.4.0","os":"linux","arch":"amd64","scope":"user","service_manager":"systemd","lifecycle":{"state":"running","reason":null},"readiness":{"blockers":[{"code":"linger_disabled","detail":"sessions end at logout","remedy":"loginctl enable-linger"},{"code":"clock_skew","severity":"warn"}]}}`)
 	w.do("POST", wire.PathMachines+"/"+w.id+"/labels", w.creds["owner"], `{"set":{"env":"prod"}}`)
 	w.clock.Advance(4200 * time.Millisecond)
 	gone, k := w.admit("owner")

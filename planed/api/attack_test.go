@@ -34,7 +34,8 @@ func (e *endless) Read(p []byte) (int, error) {
 
 // target is the path of a route with values for its parameters.
 func (w *world) target(rt Route) string {
-	return strings.NewReplacer("{id}", w.id, "{machine}", w.id, "{name}", "member", "{fingerprint}", "SHA256:x", "{kind}", "gate", "{version}", "1").Replace(rt.Path)
+	return strings.NewReplacer("{id}", w.id, "{machine}", w.id, "{name}", "member",
+		"{fingerprint}", "SHA256:x", "{kind}", "gate", "{version}", "1").Replace(rt.Path)
 }
 
 // Every route gets a body of 10 MiB, with and without a Content-Length.
@@ -92,12 +93,15 @@ func TestHeadersAndBodyCannotClaimIdentity(t *testing.T) { // R13, R27
 		digest := secret.New("fm_").Digest().Hex()
 		body := ""
 		if rt.MaxBody > 0 {
-			body = fmt.Sprintf(`{"machine":%q,"id":%q,"name":%q,"owner":"member","person":"owner","role":"owner","lifecycle":{"state":"stopping","reason":"person"},
-				"generation":2,"digest":%q,"kind":"rotate","to":"member","set":{"a":"b"},"echo":{"rotate":"2026-01-02T03:04:05Z"}}`, w.mine, w.mine, w.mine, digest)
+			body = fmt.Sprintf(
+				`{"machine":%q,"id":%q,"name":%q,"owner":"member","person":"owner","role":"owner","lifecycle":{"state":"stopping","reason":"person"},
+				"generation":2,"digest":%q,"kind":"rotate","to":"member","set":{"a":"b"},"echo":{"rotate":"2026-01-02T03:04:05Z"}}`,
+				w.mine, w.mine, w.mine, digest)
 		}
 		headers := append(claims(w.mine, "owner"), wire.HeaderCheck, "instance=a; seq=1; machine="+w.mine)
 		before := w.row(w.mine)
-		if rec := w.do(rt.Method, w.target(rt), "", body, headers...); rec.Code != http.StatusUnauthorized && (!rt.Who.own() || rec.Code != http.StatusBadRequest) {
+		if rec := w.do(rt.Method, w.target(rt), "", body, headers...); rec.Code != http.StatusUnauthorized &&
+			(!rt.Who.own() || rec.Code != http.StatusBadRequest) {
 			t.Errorf("%s %s as nobody who claims to be somebody: %d %s", rt.Method, rt.Path, rec.Code, rec.Body)
 		}
 		rec := w.do(rt.Method, w.target(rt)+"?machine="+w.mine+"&id="+w.mine, w.creds["machine"], body, headers...)
@@ -231,7 +235,8 @@ func TestWrongSecretsGetSameAnswer(t *testing.T) { // R22, R24
 	}
 	for name, bearer := range map[string]string{"none": "", "made up": secret.New("fs_").Reveal(), "a machine's": w.creds["machine"],
 		"cut": w.creds["owner"][:20], "an invitation": secret.New("fi_").Reveal()} {
-		if rec := w.do("GET", wire.PathWhoami, bearer, ""); rec.Code != http.StatusUnauthorized || strings.TrimSpace(rec.Body.String()) != `{"error":{"code":"unauthorized"}}` {
+		if rec := w.do("GET", wire.PathWhoami, bearer, ""); rec.Code != http.StatusUnauthorized ||
+			strings.TrimSpace(rec.Body.String()) != `{"error":{"code":"unauthorized"}}` {
 			t.Errorf("%s: GET PathWhoami: got status %d, body %s; want the standard 401 response", name, rec.Code, rec.Body)
 		}
 	}

@@ -51,27 +51,33 @@ func TestBatchIsSubmittedReadStoppedAndCancelled(t *testing.T) {
 	sub := w.batchFor("up", w.id, unknown, w.mine)
 	sub.Pacing.Canary = 1
 	results := answer[wire.BatchSubmitted](w, "token:order", "POST", wire.PathBatches, sub).Results
-	if !slices.Equal(results[0].Order.WaitsFor, []string{wire.OrderWaitsCheck}) || results[1].Error.Code != wire.CodeNotFound || results[2].Order.Machine != w.mine {
+	if !slices.Equal(results[0].Order.WaitsFor, []string{wire.OrderWaitsCheck}) ||
+		results[1].Error.Code != wire.CodeNotFound || results[2].Order.Machine != w.mine {
 		t.Errorf("%+v, %+v, %+v", results[0].Order, results[1].Error, results[2].Order)
 	}
-	if offer := answer[wire.OrderOffer](w, "machine", "POST", wire.PathOrderClaim, wire.OrderClaim{}); offer.ID != "up" || !offer.Batches || offer.NextS != wire.MinNextS {
+	if offer := answer[wire.OrderOffer](w, "machine", "POST", wire.PathOrderClaim, wire.OrderClaim{}); offer.ID != "up" ||
+		!offer.Batches || offer.NextS != wire.MinNextS {
 		t.Errorf(`got offer %+v, want offer.ID = "up", offer.Batches = true and offer.NextS = wire.MinNextS`, offer)
 	}
 	waiting := answer[wire.Orders](w, "member", "GET", wire.PathOrders+"?batch=up", nil).Orders
 	if len(waiting) != 1 || waiting[0].Batch != "up" || !slices.Equal(waiting[0].WaitsFor, []string{wire.Never, wire.OrderWaitsCanary}) {
 		t.Errorf("the member sees %+v", waiting)
 	}
-	if all := answer[wire.Batches](w, "token:read", "GET", wire.PathBatches+"?id=up", nil).Batches; len(all) != 1 || all[0].Size != 3 || all[0].Counts.All != 2 {
+	if all := answer[wire.Batches](w, "token:read", "GET", wire.PathBatches+"?id=up", nil).Batches; len(all) != 1 ||
+		all[0].Size != 3 || all[0].Counts.All != 2 {
 		t.Errorf("got all %+v, want 1 entry, all[0].Size = 3 and all[0].Counts.All = 2", all)
 	}
 	lookup := wire.BatchLookup{Batches: []wire.BatchName{{Submitter: "owner", ID: "none"}, {ID: "../"}, {Submitter: "owner", ID: "up"}}}
 	if own := answer[wire.Batches](w, "member", "POST", wire.PathBatchLookup, lookup).Batches; len(own) != 1 || own[0].Counts.All != 1 {
 		t.Errorf("the member looks up %+v", own)
 	}
-	if did := answer[wire.BatchCancelAnswer](w, "owner", "POST", wire.PathBatches+"/owner/up/cancel", nil); did != (wire.BatchCancelAnswer{Cancelled: 1, Running: 1}) {
+	if did := answer[wire.BatchCancelAnswer](w, "owner", "POST", wire.PathBatches+"/owner/up/cancel",
+		nil); did != (wire.BatchCancelAnswer{Cancelled: 1, Running: 1}) {
 		t.Errorf("canceling the batch: got %+v, want 1 canceled and 1 running", did)
 	}
-	stops := wire.StopSubmissions{Stops: []wire.SealedStop{{Machine: w.id, Order: "none", Sealed: sealedPrefix}, {Machine: w.id, Order: "up", Sealed: sealedPrefix}}}
+	stops := wire.StopSubmissions{
+		Stops: []wire.SealedStop{{Machine: w.id, Order: "none", Sealed: sealedPrefix}, {Machine: w.id, Order: "up", Sealed: sealedPrefix}},
+	}
 	results = answer[wire.StopsSubmitted](w, "owner", "POST", wire.PathOrderStops, stops).Results
 	if results[0].Error.Code != wire.CodeNotFound || results[1].Order.Stop != wire.StopSent {
 		t.Errorf("got %+v, %+v; want results[0].Error.Code = wire.CodeNotFound and results[1].Order.Stop = wire.StopSent", results[0].Error, results[1].Order)
@@ -79,7 +85,8 @@ func TestBatchIsSubmittedReadStoppedAndCancelled(t *testing.T) {
 	if offer := answer[wire.OrderOffer](w, "machine", "POST", wire.PathOrderClaim, wire.OrderClaim{Have: []string{"up"}}); len(offer.Stops) != 1 {
 		t.Errorf("offer = %+v, want 1 entry in offer.Stops", offer)
 	}
-	answer[wire.OrderLease](w, "machine", "POST", "/v1/orders/up/state", wire.OrderReport{State: wire.OrderDone, Code: wire.OrderStopped, Exit: new(wire.ExitCutOff)})
+	answer[wire.OrderLease](w, "machine", "POST", "/v1/orders/up/state",
+		wire.OrderReport{State: wire.OrderDone, Code: wire.OrderStopped, Exit: new(wire.ExitCutOff)})
 	if b := answer[wire.Batch](w, "owner", "GET", wire.PathBatches+"/owner/up", nil); b.State != wire.BatchCancelled || b.Counts.Exits[wire.ExitCutOff] != 1 {
 		t.Errorf("batch: got %+v, want it canceled with one order cut off", b)
 	}

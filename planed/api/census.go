@@ -27,8 +27,10 @@ const maxBlockerSeries = 50
 var (
 	presenceDesc = prometheus.NewDesc("fleet_machines_by_presence", "Machines, by presence.", []string{"presence"}, nil)
 	stateDesc    = prometheus.NewDesc("fleet_machines_by_state",
-		"Machines that are accepting, blocked, stopped, suspected to be clones, or silent (absent without having reported a stop). A machine can be in several states.", []string{"state"}, nil)
-	blockerDesc = prometheus.NewDesc("fleet_machines_by_blocker", "Machines that have a blocker of any severity, by blocker code. Only the most frequent codes are listed.", []string{"code"}, nil)
+		"Machines that are accepting, blocked, stopped, suspected to be clones, or silent (absent without having reported a stop). A machine can be in several states.",
+		[]string{"state"}, nil)
+	blockerDesc = prometheus.NewDesc("fleet_machines_by_blocker",
+		"Machines that have a blocker of any severity, by blocker code. Only the most frequent codes are listed.", []string{"code"}, nil)
 )
 
 func (*census) Describe(ch chan<- *prometheus.Desc) {

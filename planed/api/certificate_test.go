@@ -125,7 +125,8 @@ func TestMachineMovesOnlyToRequestedCredentialKind(t *testing.T) { // R16, R27
 			t.Errorf("%s: POST request: got status %d, want %v", kind, rec.Code, want)
 		}
 	}
-	if rec := w.do("POST", wire.PathMachines+"/"+w.id+"/requests", w.creds["owner"], `{"kind":"logs","credential_kind":"mtls"}`); rec.Code != http.StatusBadRequest {
+	if rec := w.do("POST", wire.PathMachines+"/"+w.id+"/requests", w.creds["owner"],
+		`{"kind":"logs","credential_kind":"mtls"}`); rec.Code != http.StatusBadRequest {
 		t.Errorf("POST request: got status %v, want status 400", rec.Code)
 	}
 }
@@ -133,15 +134,26 @@ func TestMachineMovesOnlyToRequestedCredentialKind(t *testing.T) { // R16, R27
 func TestMetricsCountCertificatesByExpiry(t *testing.T) {
 	w := newWorld(t, machine.Policy{Interval: 30 * time.Second})
 	by := machine.By{Actor: "person:owner", Person: "owner", Owner: true}
-	if _, err := w.store.Edit(t.Context(), w.id, store.Change{By: by, At: w.clock.Now(), Ask: &machine.Wish{Kind: "rotate", CredentialKind: machinecred.MutualTLS}}); err != nil {
+	if _, err := w.store.Edit(t.Context(), w.id, store.Change{
+		By:  by,
+		At:  w.clock.Now(),
+		Ask: &machine.Wish{Kind: "rotate", CredentialKind: machinecred.MutualTLS},
+	}); err != nil {
 		t.Fatal(err)
 	}
 	key := [32]byte{1}
-	if did, err := w.store.Certify(t.Context(), store.Certification{Machine: w.id, Certification: machine.Certification{Bearer: w.key.Digest(), Key: key, Until: w.clock.Now().Add(90 * time.Minute), At: w.clock.Now()}}); err != nil || did.Standing != machinecred.Current {
+	if did, err := w.store.Certify(t.Context(), store.Certification{
+		Machine:       w.id,
+		Certification: machine.Certification{Bearer: w.key.Digest(), Key: key, Until: w.clock.Now().Add(90 * time.Minute), At: w.clock.Now()},
+	}); err != nil || did.Standing != machinecred.Current {
 		t.Fatalf("Certify: got did %v, error %v; want did.Standing = %v and no error", did, err, machinecred.Current)
 	}
-	if did, err := w.store.Check(t.Context(), store.CheckIn{Machine: w.id, CheckIn: machine.CheckIn{Presented: machine.Proof{Digest: key, Key: true}, At: w.clock.Now(),
-		Mark: wire.CheckHeader{Instance: "a", Seq: 1}}, Body: func() (*wire.CheckBody, error) { return &wire.CheckBody{}, nil }}); err != nil || did.Standing != machinecred.Next {
+	if did, err := w.store.Check(t.Context(), store.CheckIn{
+		Machine: w.id,
+		CheckIn: machine.CheckIn{Presented: machine.Proof{Digest: key, Key: true}, At: w.clock.Now(),
+			Mark: wire.CheckHeader{Instance: "a", Seq: 1}},
+		Body: func() (*wire.CheckBody, error) { return &wire.CheckBody{}, nil },
+	}); err != nil || did.Standing != machinecred.Next {
 		t.Fatalf("Check: got did %v, error %v; want did.Standing = %v and no error", did, err, machinecred.Next)
 	}
 	rec := w.metrics()

@@ -85,7 +85,11 @@ func leaveOrders(b *testing.B, st *bolt.Store, id string, n int) {
 			for i := first; i < n; i += 256 {
 				to := id
 				if i > 0 {
-					did, err := st.Admit(b.Context(), machine.Admission{By: by, Installation: secret.New("").Digest(), Credential: secret.New("fm_").Digest()}, now)
+					did, err := st.Admit(b.Context(), machine.Admission{
+						By:           by,
+						Installation: secret.New("").Digest(),
+						Credential:   secret.New("fm_").Digest(),
+					}, now)
 					if err != nil {
 						b.Error(err)
 						return
@@ -108,10 +112,21 @@ func benchmarkCheck(b *testing.B, g *gatetoken.Gate, token string, orders int, s
 		b.Fatal(err)
 	}
 	defer st.Close()
-	a := New(Config{Gate: g, Store: st, URL: "https://plane.example", Policy: machine.Policy{Interval: 30 * time.Second}, Log: hclog.NewNullLogger(), Now: time.Now})
+	a := New(Config{
+		Gate:   g,
+		Store:  st,
+		URL:    "https://plane.example",
+		Policy: machine.Policy{Interval: 30 * time.Second},
+		Log:    hclog.NewNullLogger(),
+		Now:    time.Now,
+	})
 	h := a.Handler()
 	s := secret.New("fm_")
-	did, err := st.Admit(context.Background(), machine.Admission{By: machine.By{Person: "dana"}, Installation: secret.New("").Digest(), Credential: s.Digest()}, time.Now())
+	did, err := st.Admit(context.Background(), machine.Admission{
+		By:           machine.By{Person: "dana"},
+		Installation: secret.New("").Digest(),
+		Credential:   s.Digest(),
+	}, time.Now())
 	if err != nil {
 		b.Fatal(err)
 	}

@@ -143,11 +143,13 @@ func TestAllInvalidCodesTakeSameTime(t *testing.T) { // R7
 
 func TestApproveAdmitsForPersonAndCleansReport(t *testing.T) { // R7, R8, R13
 	w := newWorld(t, machine.Policy{Interval: 30 * time.Second})
-	m := w.enroll(secret.New(""), `{"host":"ip-192-0-2-17","account":"root\u001b[2J","os":"linux","arch":"amd64","version":"9","scope":"galaxy","service_manager":"../../x","owner":"owner","machine":"`+w.id+`"}`)
+	m := w.enroll(secret.New(""),
+		`{"host":"ip-192-0-2-17","account":"root\u001b[2J","os":"linux","arch":"amd64","version":"9","scope":"galaxy","service_manager":"../../x","owner":"owner","machine":"`+w.id+`"}`)
 	var look wire.Enrollment
 	rec := w.codeRequest(wire.PathEnrollmentLook, w.creds["member"], strings.ToLower(m.code))
 	must(t, json.Unmarshal(rec.Body.Bytes(), &look))
-	if !look.Unproven || look.Code != m.code || strings.Contains(rec.Body.String(), "192-0-2-17") || strings.Contains(rec.Body.String(), "u001b") || look.Report.Scope != "" || look.Report.ServiceManager != "" {
+	if !look.Unproven || look.Code != m.code || strings.Contains(rec.Body.String(), "192-0-2-17") ||
+		strings.Contains(rec.Body.String(), "u001b") || look.Report.Scope != "" || look.Report.ServiceManager != "" {
 		t.Fatal(rec.Body)
 	}
 	for _, kind := range []string{"", "token:all", "machine"} {
@@ -177,7 +179,8 @@ func TestApproveRequiresTouch(t *testing.T) {
 	w.giveKey("member", key)
 	w.clock.Advance(rightschange.Youth)
 	m := w.enroll(secret.New(""), aReport)
-	if rec := w.codeRequest(wire.PathEnrollmentApprove, w.creds["member"], m.code); rec.Code != http.StatusForbidden || !strings.Contains(rec.Body.String(), wire.CodeTouchRequired) {
+	if rec := w.codeRequest(wire.PathEnrollmentApprove, w.creds["member"], m.code); rec.Code != http.StatusForbidden ||
+		!strings.Contains(rec.Body.String(), wire.CodeTouchRequired) {
 		t.Fatalf("request to PathEnrollmentApprove: got status %v, body %v; want status 403 and body containing wire.CodeTouchRequired", rec.Code, rec.Body)
 	}
 	normal, _ := wire.NormalCode(m.code)
@@ -221,7 +224,8 @@ func TestFloodFromSameAddressKeepsNoMachineOut(t *testing.T) {
 func TestEnrollRefusesEmptySecrets(t *testing.T) { // R24
 	w := newWorld(t, machine.Policy{Interval: 30 * time.Second})
 	good, none := secret.New("x").Digest().Hex(), secret.Text{}.Digest().Hex()
-	for _, d := range [][3]string{{none, good, good}, {good, none, good}, {good, good, none}, {good, good, good}, {"", good, good}, {good, "x", good}, {strings.Repeat("0", 64), good, good}} {
+	for _, d := range [][3]string{{none, good, good}, {good, none, good}, {good, good, none},
+		{good, good, good}, {"", good, good}, {good, "x", good}, {strings.Repeat("0", 64), good, good}} {
 		body := fmt.Sprintf(`{"installation_digest":%q,"credential_digest":%q,"poll_digest":%q,"report":{}}`, d[0], d[1], d[2])
 		if rec := w.do("POST", wire.PathEnroll, "", body); rec.Code != http.StatusBadRequest {
 			t.Errorf("%v: POST PathEnroll: got status %d, body %s; want status 400", d, rec.Code, rec.Body)
@@ -238,7 +242,8 @@ func TestSealedValuesOfLongCodeHaveLimits(t *testing.T) {
 	code := w.enroll(secret.New(""), aReport).code
 	for field, rec := range map[string]*httptest.ResponseRecorder{
 		"sealed_address": w.do("POST", wire.PathEnroll, "", fmt.Sprintf(`{"sealed_address":%q}`, tooLong(wire.MaxSealedAudienceKey))),
-		"sealed_signer":  w.do("POST", wire.PathEnrollmentApprove, w.creds["owner"], fmt.Sprintf(`{"code":%q,"sealed_signer":%q}`, code, tooLong(wire.MaxSealedSigner))),
+		"sealed_signer": w.do("POST", wire.PathEnrollmentApprove, w.creds["owner"],
+			fmt.Sprintf(`{"code":%q,"sealed_signer":%q}`, code, tooLong(wire.MaxSealedSigner))),
 	} {
 		if rec.Code != http.StatusBadRequest || !strings.Contains(rec.Body.String(), field) {
 			t.Errorf("%s: got %d %s", field, rec.Code, rec.Body)

@@ -20,8 +20,9 @@ type expiring struct {
 }
 
 var (
-	expiringDesc = prometheus.NewDesc("fleet_expiring", "Certificates of the plane and tokens that expire soon, and certificates that have expired.", []string{"kind"}, nil)
-	expiresDesc  = prometheus.NewDesc("fleet_plane_certificate_end_timestamp_seconds", "When a certificate of the plane expires.", []string{"kind"}, nil)
+	expiringDesc = prometheus.NewDesc("fleet_expiring",
+		"Certificates of the plane and tokens that expire soon, and certificates that have expired.", []string{"kind"}, nil)
+	expiresDesc = prometheus.NewDesc("fleet_plane_certificate_end_timestamp_seconds", "When a certificate of the plane expires.", []string{"kind"}, nil)
 )
 
 func (expiring) Describe(ch chan<- *prometheus.Desc) {

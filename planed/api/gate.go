@@ -152,7 +152,10 @@ func Present(ctx context.Context, handler http.Handler, value, host string) (ref
 	case http.StatusBadRequest:
 		return false, nil
 	}
-	return false, &refusal{w.status, wire.ErrorDetail{Code: wire.CodeBusy, Message: "the plane responded to its own test request with status " + strconv.Itoa(w.status)}}
+	return false, &refusal{
+		w.status,
+		wire.ErrorDetail{Code: wire.CodeBusy, Message: "the plane responded to its own test request with status " + strconv.Itoa(w.status)},
+	}
 }
 
 // seen is an http.ResponseWriter that records the status and discards the body.

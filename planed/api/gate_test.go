@@ -59,7 +59,15 @@ func gatedWorld(t *testing.T) (w *world, e *rotation.Engine, old string) {
 			Present: func(ctx context.Context, v string) (bool, error) { return Present(ctx, w.h, v, "") }}}
 	e.Init()
 	must(t, e.Reload(t.Context()))
-	w.api = New(Config{Gate: g, Store: w.store, URL: "https://plane.example", Policy: w.api.Policy, Version: "1.0.0", Log: hclog.NewNullLogger(), Now: w.clock.Now})
+	w.api = New(Config{
+		Gate:    g,
+		Store:   w.store,
+		URL:     "https://plane.example",
+		Policy:  w.api.Policy,
+		Version: "1.0.0",
+		Log:     hclog.NewNullLogger(),
+		Now:     w.clock.Now,
+	})
 	w.api.Rotate(e)
 	w.h = w.api.Handler()
 	return w, e, valueIn(t, file)
@@ -120,7 +128,8 @@ func TestMachineRoutesRequireGateToken(t *testing.T) { // R22, R26
 	}
 	w.loginAs("owner") // one of the requests above was a logout
 	var list wire.Machines
-	if rec := w.do("GET", wire.PathMachines, w.creds["owner"], ""); json.Unmarshal(rec.Body.Bytes(), &list) != nil || list.GateRefused == nil || list.GateRefused.Requests < 10 {
+	if rec := w.do("GET", wire.PathMachines, w.creds["owner"], ""); json.Unmarshal(rec.Body.Bytes(), &list) != nil ||
+		list.GateRefused == nil || list.GateRefused.Requests < 10 {
 		t.Errorf("the list says %+v", list.GateRefused)
 	}
 	if n, since := w.api.Gate.Refused.Now(w.clock.Now(), time.Minute); n < 10 || since.IsZero() {
@@ -139,7 +148,8 @@ func TestFetchMaterialWithoutGateToken(t *testing.T) { // R26
 	for _, version := range []string{"0", "2", "7"} {
 		rec = w.do("GET", path(version), w.creds["machine"], "")
 		var e wire.Error
-		if rec.Code != http.StatusNotFound || json.Unmarshal(rec.Body.Bytes(), &e) != nil || e.Error.Want[wire.MaterialGate] != 1 || strings.Contains(rec.Body.String(), old) {
+		if rec.Code != http.StatusNotFound || json.Unmarshal(rec.Body.Bytes(), &e) != nil ||
+			e.Error.Want[wire.MaterialGate] != 1 || strings.Contains(rec.Body.String(), old) {
 			t.Errorf("version %s: %d %s", version, rec.Code, rec.Body)
 		}
 	}
@@ -148,7 +158,12 @@ func TestFetchMaterialWithoutGateToken(t *testing.T) { // R26
 			t.Errorf(`%s: GET request: got status %d, body %s; want status 404 and body without "want"`, p, rec.Code, rec.Body)
 		}
 	}
-	for name, bearer := range map[string]string{"nobody": "", "a person": w.creds["owner"], "a token": w.creds["token:all"], "another machine's": w.mine + "." + w.key.Reveal()} {
+	for name, bearer := range map[string]string{
+		"nobody":            "",
+		"a person":          w.creds["owner"],
+		"a token":           w.creds["token:all"],
+		"another machine's": w.mine + "." + w.key.Reveal(),
+	} {
 		if rec := w.do("GET", path("1"), bearer, "", wire.HeaderGate, old); rec.Code != http.StatusUnauthorized || strings.Contains(rec.Body.String(), old) {
 			t.Errorf("%s: GET request: got status %d, body %s; want status 401 and body without %q", name, rec.Code, rec.Body, old)
 		}
@@ -283,7 +298,8 @@ func TestRotationRefusesMembersAndBadInput(t *testing.T) { // R8, R26
 		}
 	}
 	open := newWorld(t, machine.Policy{Interval: 30 * time.Second})
-	if rec := open.do("POST", wire.PathRotations+"/gate", open.creds["owner"], `{"action":"start"}`); rec.Code != http.StatusConflict || !strings.Contains(rec.Body.String(), "planed gate new") {
+	if rec := open.do("POST", wire.PathRotations+"/gate", open.creds["owner"], `{"action":"start"}`); rec.Code != http.StatusConflict ||
+		!strings.Contains(rec.Body.String(), "planed gate new") {
 		t.Errorf("without a gate: %d %s", rec.Code, rec.Body)
 	}
 	if rec := w.do("GET", wire.PathRotations+"/nothing", w.creds["owner"], ""); rec.Code != http.StatusNotFound {
@@ -295,7 +311,8 @@ func TestAdmitReturnsGateToken(t *testing.T) { // R26
 	w, e, old := gatedWorld(t)
 	admit := func() *wire.CredentialGate {
 		t.Helper()
-		rec := w.do("POST", wire.PathMachines, w.creds["owner"], `{"installation_digest":"`+secret.New("").Digest().Hex()+`","credential_digest":"`+secret.New("").Digest().Hex()+`"}`)
+		rec := w.do("POST", wire.PathMachines, w.creds["owner"],
+			`{"installation_digest":"`+secret.New("").Digest().Hex()+`","credential_digest":"`+secret.New("").Digest().Hex()+`"}`)
 		var a wire.AdmitAnswer
 		if rec.Code != http.StatusOK || json.Unmarshal(rec.Body.Bytes(), &a) != nil {
 			t.Fatalf("admission: got status %v, body %v; want status 200 and JSON", rec.Code, rec.Body)

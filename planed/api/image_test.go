@@ -18,7 +18,8 @@ func TestCopyOfImageIsNotAdmittedByAsking(t *testing.T) { // R7, R8
 		t.Helper()
 		body, err := json.Marshal(wire.ImageRequest{InstallationDigest: secret.New("").Digest().Hex(), Sealed: make([]byte, size)})
 		must(t, err)
-		if rec := w.do("POST", wire.PathEnrollImage, secret.New("fm_").Reveal(), string(body)); rec.Code != status || !strings.Contains(rec.Body.String(), words) {
+		if rec := w.do("POST", wire.PathEnrollImage, secret.New("fm_").Reveal(), string(body)); rec.Code != status ||
+			!strings.Contains(rec.Body.String(), words) {
 			t.Errorf("%d bytes: got %d %s", size, rec.Code, rec.Body)
 		}
 	}

@@ -73,7 +73,12 @@ func TestListWithoutLimitIsOrderedByID(t *testing.T) {
 
 func TestNamesAreCompletedAndResolved(t *testing.T) {
 	w := listWorld(t, 111, map[string]string{"env": "prod"})
-	for path, want := range map[string]string{"/v1/names?prefix=web-11": "web-110", "/v1/names?prefix=m": "", "/v1/labels": "env", "/v1/labels?prefix=env%3D": "env=prod"} {
+	for path, want := range map[string]string{
+		"/v1/names?prefix=web-11":  "web-110",
+		"/v1/names?prefix=m":       "",
+		"/v1/labels":               "env",
+		"/v1/labels?prefix=env%3D": "env=prod",
+	} {
 		if got := fetch[wire.Words](w, "GET", path, ""); strings.Join(got.Words, " ") != want {
 			t.Errorf("%s: completion: got %+v, want the words of this case", path, got)
 		}
@@ -154,7 +159,8 @@ func TestMemberDeletesOnlyOwnOfManyMachines(t *testing.T) { // R8, R23
 			t.Errorf("remove(ids): got status %v, body %v; want status 400", code, body)
 		}
 	}
-	if code, body := remove(w.id, w.mine, w.mine, wire.NewMachineID()); strings.Count(body, `"m_`) != 1 || !strings.Contains(body, w.mine) || w.store.CountMachines() != 1 {
+	if code, body := remove(w.id, w.mine, w.mine, wire.NewMachineID()); strings.Count(body, `"m_`) != 1 ||
+		!strings.Contains(body, w.mine) || w.store.CountMachines() != 1 {
 		t.Errorf("remove: got code %v, body %q; want only the member's own machine deleted", code, body)
 	}
 	for range quotaLeast/wire.MaxDeletions + 1 {

@@ -32,7 +32,8 @@ func TestBadUploadsLeaveRequestOpen(t *testing.T) { // R16, R18
 		{request, string(good), 200, `"stored":true`},
 		{request, string(full), 200, `"stored":false`},
 	} {
-		if rec := w.do("POST", wire.PathLogUpload+"?request="+c.request, w.creds["machine"], c.body); rec.Code != c.status || !strings.Contains(rec.Body.String(), c.words) {
+		if rec := w.do("POST", wire.PathLogUpload+"?request="+c.request, w.creds["machine"], c.body); rec.Code != c.status ||
+			!strings.Contains(rec.Body.String(), c.words) {
 			t.Errorf("upload %d: %d %s", i, rec.Code, rec.Body)
 		}
 	}

@@ -236,5 +236,7 @@ func (a *API) ask(c *call, req wire.AskRequest) error {
 	case kind == machinecred.MutualTLS && a.MTLSURL == "":
 		return errNoMTLS
 	}
-	return a.editAndShow(c, store.Change{Ask: &machine.Wish{Kind: req.Kind, Lines: req.Lines, OlderThan: time.Duration(older * float64(time.Second)), CredentialKind: kind}})
+	return a.editAndShow(c, store.Change{
+		Ask: &machine.Wish{Kind: req.Kind, Lines: req.Lines, OlderThan: time.Duration(older * float64(time.Second)), CredentialKind: kind},
+	})
 }

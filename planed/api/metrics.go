@@ -59,7 +59,9 @@ func newMetrics(st store.Store, p machine.Policy, certificateLife time.Duration,
 	m.checkFailed = prometheus.NewCounter(prometheus.CounterOpts{
 		Name: "fleet_checks_failed_total", Help: "Check-ins that failed because of an error in the plane."})
 	rotations := prometheus.NewCounterVec(prometheus.CounterOpts{
-		Name: "fleet_rotations_total", Help: "Credential rotations: generations that were staged, and generations that were confirmed by their first use."}, []string{"step"})
+		Name: "fleet_rotations_total",
+		Help: "Credential rotations: generations that were staged, and generations that were confirmed by their first use.",
+	}, []string{"step"})
 	m.staged, m.confirmed = rotations.WithLabelValues("staged"), rotations.WithLabelValues("confirmed")
 	certificates := prometheus.NewCounterVec(prometheus.CounterOpts{
 		Name: "fleet_certificates_total", Help: "Requests for machine certificates, by result."}, []string{"result"})
@@ -95,9 +97,13 @@ func newMetrics(st store.Store, p machine.Policy, certificateLife time.Duration,
 		orders.WithLabelValues(state)
 	}
 	uploads := prometheus.NewCounterVec(prometheus.CounterOpts{
-		Name: "fleet_log_uploads_total", Help: "Uploads of logs, by result: stored, ignored (no matching request for logs was open), or refused."}, []string{"result"})
-	m.uploads.stored, m.uploads.ignored, m.uploads.refused = uploads.WithLabelValues("stored"), uploads.WithLabelValues("ignored"), uploads.WithLabelValues("refused")
-	m.registry.MustRegister(orders, uploads, &openOrders{st}, checks, m.checkFailed, rotations, certificates, &pending{st, p}, &expiries{st, certificateLife, now}, &census{st, p, now}, m.shed, m.requests, m.refusals, skew, m.gateRefused, retiring,
+		Name: "fleet_log_uploads_total",
+		Help: "Uploads of logs, by result: stored, ignored (no matching request for logs was open), or refused.",
+	}, []string{"result"})
+	m.uploads.stored, m.uploads.ignored, m.uploads.refused = uploads.WithLabelValues(
+		"stored"), uploads.WithLabelValues("ignored"), uploads.WithLabelValues("refused")
+	m.registry.MustRegister(orders, uploads, &openOrders{st}, checks, m.checkFailed, rotations, certificates, &pending{st, p},
+		&expiries{st, certificateLife, now}, &census{st, p, now}, m.shed, m.requests, m.refusals, skew, m.gateRefused, retiring,
 		collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}), &stats{st, now})
 	return m
 }

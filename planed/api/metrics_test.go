@@ -37,8 +37,17 @@ func TestRefusalsAreCountedByCode(t *testing.T) { // R22
 	if counted := strings.Count(out, "fleet_refusals_total{"); counted != len(codes) {
 		t.Errorf("there are counters for %d codes, but %d had one before they happened", counted, len(codes))
 	}
-	for code, n := range map[string]string{wire.CodeSignatureRequired: "1", wire.CodeUnauthorized: "2", wire.CodeBadRequest: "1", wire.CodeTooLarge: "1", wire.CodeNotFound: "2",
-		wire.CodeForbidden: "1", wire.CodeRevoked: "1", wire.CodeDeleted: "1", wire.CodeInternal: "0"} {
+	for code, n := range map[string]string{
+		wire.CodeSignatureRequired: "1",
+		wire.CodeUnauthorized:      "2",
+		wire.CodeBadRequest:        "1",
+		wire.CodeTooLarge:          "1",
+		wire.CodeNotFound:          "2",
+		wire.CodeForbidden:         "1",
+		wire.CodeRevoked:           "1",
+		wire.CodeDeleted:           "1",
+		wire.CodeInternal:          "0",
+	} {
 		if !strings.Contains(out, line(code, n)) {
 			t.Errorf("%s was not counted %s times", code, n)
 		}

@@ -58,7 +58,12 @@ func emptyDocument() *openapi3.T {
 				"token":   bearer("An automation token from `fleet token create`."),
 				"machine": bearer("`ID.SECRET` of a machine. On the listener for mutual TLS, the client certificate identifies the machine instead."),
 				"poll":    bearer("The poll secret of a request for approval."),
-				"gate":    {Value: &openapi3.SecurityScheme{Type: "apiKey", In: "header", Name: wire.HeaderGate, Description: "The gate token, if the plane has one. A machine that joins can send the join token of its image or admission."}},
+				"gate": {Value: &openapi3.SecurityScheme{
+					Type:        "apiKey",
+					In:          "header",
+					Name:        wire.HeaderGate,
+					Description: "The gate token, if the plane has one. A machine that joins can send the join token of its image or admission.",
+				}},
 			},
 		},
 	}

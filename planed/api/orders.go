@@ -151,7 +151,8 @@ func parseOrderFilter(q url.Values) (store.OrderFilter, error) {
 		return f, err
 	}
 	switch f.State {
-	case "", wire.OrderWaiting, wire.OrderClaimed, wire.OrderRunning, wire.OrderDone, wire.OrderRefused, wire.OrderInterrupted, wire.OrderCancelled, wire.OrderExpired:
+	case "", wire.OrderWaiting, wire.OrderClaimed, wire.OrderRunning, wire.OrderDone,
+		wire.OrderRefused, wire.OrderInterrupted, wire.OrderCancelled, wire.OrderExpired:
 	default:
 		return f, fmt.Errorf("%.64q is not a valid order state", f.State)
 	}
@@ -286,7 +287,8 @@ func refusedOrder(err error, machine, id string) error {
 	case errors.Is(err, order.ErrInBatch):
 		r.detail.Hint = "list the machine's orders with fleet order ls --machine " + machine + ", or choose another ID"
 	case errors.Is(err, order.ErrStarted):
-		r.detail.Hint = "stop it with fleet order cancel --running " + machine + "/" + id + ", or find its session with fleet sessions " + machine + " and stop it with fleet kill"
+		r.detail.Hint = "stop it with fleet order cancel --running " + machine + "/" + id +
+			", or find its session with fleet sessions " + machine + " and stop it with fleet kill"
 	case !errors.Is(err, order.ErrEnded):
 		return notFound(err, machine)
 	}

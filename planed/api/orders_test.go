@@ -68,7 +68,8 @@ func TestOrderTravelsToMachineAndBack(t *testing.T) { // R36, R38, R39
 	}
 	var offer wire.OrderOffer
 	for range 2 { // the first answer was lost, so the request is repeated
-		if code := w.as("machine", "POST", wire.PathOrderClaim, wire.OrderClaim{}, &offer); code != http.StatusOK || offer.ID != "one" || string(offer.Sealed) != string(sub.Sealed) || offer.LeaseS <= 0 {
+		if code := w.as("machine", "POST", wire.PathOrderClaim, wire.OrderClaim{}, &offer); code != http.StatusOK ||
+			offer.ID != "one" || string(offer.Sealed) != string(sub.Sealed) || offer.LeaseS <= 0 {
 			t.Fatalf("POST PathOrderClaim: got status %v, offer %v; want status 200 and order one, unchanged, with a lease", code, offer)
 		}
 	}
@@ -76,7 +77,8 @@ func TestOrderTravelsToMachineAndBack(t *testing.T) { // R36, R38, R39
 		t.Error("a check announces an order that the machine has")
 	}
 	offer = wire.OrderOffer{}
-	if code := w.as("machine", "POST", wire.PathOrderClaim, wire.OrderClaim{Have: []string{"one"}}, &offer); code != http.StatusOK || offer.ID != "" || offer.NextS <= 0 {
+	if code := w.as("machine", "POST", wire.PathOrderClaim, wire.OrderClaim{Have: []string{"one"}}, &offer); code != http.StatusOK ||
+		offer.ID != "" || offer.NextS <= 0 {
 		t.Errorf("POST PathOrderClaim: got status %v, offer %v; want status 200, empty offer.ID and offer.NextS above 0", code, offer)
 	}
 	path := wire.PathOrders + "/" + w.id + "/one"
@@ -111,7 +113,8 @@ func TestOrderTravelsToMachineAndBack(t *testing.T) { // R36, R38, R39
 		}
 	}
 	var all wire.Orders
-	if w.as("owner", "GET", wire.PathOrders+"?state=done&machine="+w.id, nil, &all); len(all.Orders) != 1 || all.Orders[0].Exit == nil || *all.Orders[0].Exit != 3 {
+	if w.as("owner", "GET", wire.PathOrders+"?state=done&machine="+w.id, nil, &all); len(all.Orders) != 1 ||
+		all.Orders[0].Exit == nil || *all.Orders[0].Exit != 3 {
 		t.Errorf("got all %+v, want 1 entry in all.Orders, all.Orders[0].Exit set and *all.Orders[0].Exit = 3", all)
 	}
 }
@@ -144,9 +147,15 @@ func TestTooManyOrdersAreRefusedInWords(t *testing.T) {
 func TestLockNamesMachinesThatAcceptTheKey(t *testing.T) { // R37
 	w := newWorld(t, machine.Policy{Interval: 30 * time.Second})
 	key := "SHA256:" + base64.RawStdEncoding.EncodeToString(make([]byte, 32))
-	_, err := w.store.ChangePerson(t.Context(), store.PersonChange{By: machine.By{Actor: "local:test", Owner: true}, At: w.clock.Now(), Name: "member", AddKey: &store.Key{Fingerprint: key, Key: "k"}})
+	_, err := w.store.ChangePerson(t.Context(), store.PersonChange{
+		By:     machine.By{Actor: "local:test", Owner: true},
+		At:     w.clock.Now(),
+		Name:   "member",
+		AddKey: &store.Key{Fingerprint: key, Key: "k"},
+	})
 	must(t, err)
-	if rec := w.check(w.id, w.key, "instance=a; seq=1", `{"lifecycle":{"state":"running"},"signers":["`+key+`","SHA256:x","nonsense"]}`); rec.Code != http.StatusOK {
+	if rec := w.check(w.id, w.key, "instance=a; seq=1",
+		`{"lifecycle":{"state":"running"},"signers":["`+key+`","SHA256:x","nonsense"]}`); rec.Code != http.StatusOK {
 		t.Fatalf("check: got status %v, body %v; want status 200", rec.Code, rec.Body)
 	}
 	if got := w.row(w.id).Told.Signers; !slices.Equal(got, []string{key}) {

@@ -109,8 +109,12 @@ func (w *world) touch(k ssh.Signer, namespace string, msg func(nonce string) []b
 
 func (w *world) giveKey(person string, k ssh.Signer) {
 	w.t.Helper()
-	_, err := w.store.ChangePerson(w.t.Context(), store.PersonChange{By: machine.By{Actor: "person:owner", Person: "owner", Owner: true}, At: w.clock.Now(), Name: person,
-		AddKey: &store.Key{Fingerprint: ssh.FingerprintSHA256(k.PublicKey()), Key: authorized(k)}})
+	_, err := w.store.ChangePerson(w.t.Context(), store.PersonChange{
+		By:     machine.By{Actor: "person:owner", Person: "owner", Owner: true},
+		At:     w.clock.Now(),
+		Name:   person,
+		AddKey: &store.Key{Fingerprint: ssh.FingerprintSHA256(k.PublicKey()), Key: authorized(k)},
+	})
 	must(w.t, err)
 }
 
@@ -139,12 +143,14 @@ func TestAdmitRequiresTouch(t *testing.T) { // R8
 			return rec.Code, rec.Body.String()
 		}
 		for name, touch := range map[string]*wire.Touch{
-			"none":            nil,
-			"no hardware":     w.touch(plain, wire.NamespaceAdmit, subject),
-			"nobody touched":  w.touch(untouched, wire.NamespaceAdmit, subject),
-			"another's key":   w.touch(others, wire.NamespaceAdmit, subject),
-			"an unknown key":  w.touch(newSK(t, kind, 1), wire.NamespaceAdmit, subject),
-			"another machine": w.touch(good, wire.NamespaceAdmit, func(n string) []byte { return wire.AdmitMessage(n, w.api.URL, wire.AdmitSubject(cred, inst)) }),
+			"none":           nil,
+			"no hardware":    w.touch(plain, wire.NamespaceAdmit, subject),
+			"nobody touched": w.touch(untouched, wire.NamespaceAdmit, subject),
+			"another's key":  w.touch(others, wire.NamespaceAdmit, subject),
+			"an unknown key": w.touch(newSK(t, kind, 1), wire.NamespaceAdmit, subject),
+			"another machine": w.touch(good, wire.NamespaceAdmit, func(n string) []byte {
+				return wire.AdmitMessage(n, w.api.URL, wire.AdmitSubject(cred, inst))
+			}),
 			"another plane": w.touch(good, wire.NamespaceAdmit, func(n string) []byte {
 				return wire.AdmitMessage(n, "https://other.example", wire.AdmitSubject(inst, cred))
 			}),

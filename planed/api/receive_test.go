@@ -33,7 +33,8 @@ func headersOnly(t *testing.T, addr, method, path, bearer string, length int64) 
 	must(t, err)
 	t.Cleanup(func() { c.Close() })
 	must(t, c.SetDeadline(time.Now().Add(20*time.Second)))
-	_, err = fmt.Fprintf(c, "%s %s HTTP/1.1\r\nHost: x\r\nAuthorization: Bearer %s\r\n%s: instance=x; seq=1\r\nContent-Length: %d\r\n\r\n", method, path, bearer, wire.HeaderCheck, length)
+	_, err = fmt.Fprintf(c, "%s %s HTTP/1.1\r\nHost: x\r\nAuthorization: Bearer %s\r\n%s: instance=x; seq=1\r\nContent-Length: %d\r\n\r\n",
+		method, path, bearer, wire.HeaderCheck, length)
 	must(t, err)
 	resp, err := http.ReadResponse(bufio.NewReader(c), nil)
 	if err != nil {
@@ -204,7 +205,13 @@ func TestLargestRequestsFit(t *testing.T) {
 		most int
 		body any
 	}{
-		"login": {loginBody, wire.LoginRequest{Nonce: nonce, URL: url, PublicKey: string(ssh.MarshalAuthorizedKey(pub)), Signature: string(sshsig.Armor(sig)), Invite: w64("")}},
+		"login": {loginBody, wire.LoginRequest{
+			Nonce:     nonce,
+			URL:       url,
+			PublicKey: string(ssh.MarshalAuthorizedKey(pub)),
+			Signature: string(sshsig.Armor(sig)),
+			Invite:    w64(""),
+		}},
 		"enroll": {enrollBody, wire.EnrollRequest{InstallationDigest: digest, CredentialDigest: digest, PollDigest: digest,
 			Report: wire.EnrollReport{Host: word, Account: word, OS: word, Arch: word, Version: word, Scope: word, ServiceManager: word}}},
 	} {

@@ -73,7 +73,11 @@ func (a *API) explain(err error) (int, wire.ErrorDetail) {
 		errors.Is(err, machinecred.ErrGeneration), errors.Is(err, machinecred.ErrReused), errors.Is(err, machinecred.ErrSuperseded):
 		return http.StatusConflict, detail(wire.CodeConflict)
 	case errors.Is(err, rotation.ErrDrill), errors.Is(err, rotation.ErrRotation):
-		return http.StatusConflict, wire.ErrorDetail{Code: wire.CodeConflict, Message: err.Error(), Hint: "check its progress with fleet rotate gate --status, or cancel it with fleet rotate gate --abort"}
+		return http.StatusConflict, wire.ErrorDetail{
+			Code:    wire.CodeConflict,
+			Message: err.Error(),
+			Hint:    "check its progress with fleet rotate gate --status, or cancel it with fleet rotate gate --abort",
+		}
 	case errors.Is(err, machine.ErrCloneSuspected):
 		return http.StatusConflict, wire.ErrorDetail{Code: wire.CodeConflict, Message: err.Error(),
 			Hint: "shut down the copy, then rotate the machine by name, without --older-than"}
@@ -85,7 +89,8 @@ func (a *API) explain(err error) (int, wire.ErrorDetail) {
 			Hint: "transfer the machines with fleet transfer, or lock the user with fleet person lock"}
 	case errors.As(err, &others):
 		return http.StatusConflict, wire.ErrorDetail{Code: wire.CodeConflict, Message: err.Error(),
-			Hint: "log in with another key (--key FILE), or ask an owner to remove this key from the other user: fleet person key rm " + others.Owner + " " + others.Key}
+			Hint: "log in with another key (--key FILE), or ask an owner to remove this key from the other user: fleet person key rm " +
+				others.Owner + " " + others.Key}
 	case errors.Is(err, store.ErrKeyRemoved):
 		return http.StatusConflict, wire.ErrorDetail{Code: wire.CodeConflict, Message: err.Error(),
 			Hint: "create another key with ssh-keygen -t ed25519 -f ~/.ssh/id_fleet, and add --key ~/.ssh/id_fleet to the login"}

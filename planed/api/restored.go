@@ -62,7 +62,12 @@ func (a *API) claimRestore(c *call, req wire.RestoreClaim) error {
 		return c.answerOr(wire.RestoreState{}, err)
 	}
 	raised, err := a.makeOwner(c.ctx(), req.Name, store.AccessKey{Fingerprint: key.Fingerprint, Key: key.Authorized})
-	return c.answerOr(wire.RestoreState{Restored: true, BackupAt: wire.Time{Time: state.BackupAt}, AgeS: a.Now().Sub(state.RestoredAt).Seconds(), Raised: raised}, err)
+	return c.answerOr(wire.RestoreState{
+		Restored: true,
+		BackupAt: wire.Time{Time: state.BackupAt},
+		AgeS:     a.Now().Sub(state.RestoredAt).Seconds(),
+		Raised:   raised,
+	}, err)
 }
 
 func (a *API) makeOwner(ctx context.Context, name string, key store.AccessKey) (*wire.RaisedPerson, error) {

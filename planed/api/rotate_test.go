@@ -19,7 +19,13 @@ func TestMachineRotatesCredentialOnRequest(t *testing.T) { // R16, R20
 	w := newWorld(t, machine.Policy{Interval: 30 * time.Second})
 	w.check(w.id, w.key, "instance=a; seq=1", `{}`)
 	tok := secret.New("ft_") // valid for longer than this test needs
-	must(t, w.store.CreateToken(t.Context(), store.Token{Name: "rotator", Owner: "owner", Scopes: []string{wire.ScopeRotate}, CreatedAt: w.clock.Now(), ExpiresAt: w.clock.Now().Add(24 * time.Hour)},
+	must(t, w.store.CreateToken(t.Context(), store.Token{
+		Name:      "rotator",
+		Owner:     "owner",
+		Scopes:    []string{wire.ScopeRotate},
+		CreatedAt: w.clock.Now(),
+		ExpiresAt: w.clock.Now().Add(24 * time.Hour),
+	},
 		tok.Digest(), machine.By{Actor: "person:owner"}))
 	ask := func(body string) wire.Machine {
 		t.Helper()
@@ -87,7 +93,8 @@ func TestMachineRotatesCredentialOnRequest(t *testing.T) { // R16, R20
 		t.Fatal("a superseded secret:", rec.Code, rec.Body)
 	}
 	show := w.do("GET", wire.PathMachines+"/"+w.id, w.creds["owner"], "")
-	if err := json.Unmarshal(show.Body.Bytes(), &m); err != nil || m.Credential.BehindAt == nil || m.Credential.StagedAt != nil || !m.Credential.IssuedAt.Equal(w.clock.Now()) {
+	if err := json.Unmarshal(show.Body.Bytes(), &m); err != nil || m.Credential.BehindAt == nil ||
+		m.Credential.StagedAt != nil || !m.Credential.IssuedAt.Equal(w.clock.Now()) {
 		t.Fatalf("machine: got %v, want a credential issued now, marked as behind, with nothing staged", show.Body)
 	}
 }

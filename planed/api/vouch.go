@@ -98,7 +98,8 @@ func (a *API) unvouched(err error) (wire.ErrorDetail, bool) {
 	case errors.Is(err, rightschange.ErrUnsigned):
 	case errors.Is(err, rightschange.ErrUntouched):
 		d.Code = wire.CodeTouchRequired
-		d.Hint = "load your security key into ssh-agent, and then log in with its public key: fleet login " + printable.Shell(a.url()) + " --key ~/.ssh/id_ed25519_sk.pub"
+		d.Hint = "load your security key into ssh-agent, and then log in with its public key: fleet login " +
+			printable.Shell(a.url()) + " --key ~/.ssh/id_ed25519_sk.pub"
 	case errors.As(err, &young):
 		d.Code = wire.CodeForbidden // not CodeSignatureRequired, because another signature by this key would not help
 		d.Hint = "log in with an older key: fleet login " + printable.Shell(a.url()) + " --key FILE"

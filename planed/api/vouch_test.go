@@ -40,7 +40,8 @@ func (w *world) nonce() string {
 func (w *world) sign(k ssh.Signer, method, path, body string) string {
 	w.t.Helper()
 	nonce := w.nonce()
-	sig, err := sshsig.Sign(bytes.NewReader(wire.ChangeMessage(nonce, w.api.URL, wire.ChangeOf(method, path, []byte(body)))), k, sshsig.HashSHA512, wire.NamespaceChange)
+	sig, err := sshsig.Sign(bytes.NewReader(wire.ChangeMessage(nonce, w.api.URL, wire.ChangeOf(method, path, []byte(body)))),
+		k, sshsig.HashSHA512, wire.NamespaceChange)
 	must(w.t, err)
 	return wire.ChangeSignature{Nonce: nonce, Signature: sig.Marshal()}.String()
 }
@@ -122,7 +123,8 @@ func TestOldSessionChangesNoRights(t *testing.T) {
 		path := strings.NewReplacer("{id}", w.id, "{name}", person, "{fingerprint}", "SHA256:member").Replace(rt.Path)
 		w.clock.Advance(rightschange.Recent)
 		rec := w.do(rt.Method, path, w.creds["owner"], body)
-		if rec.Code != http.StatusForbidden || codeOf(rec) != wire.CodeSignatureRequired || !strings.Contains(rec.Body.String(), `"hint":"fleet login https://plane.example"`) {
+		if rec.Code != http.StatusForbidden || codeOf(rec) != wire.CodeSignatureRequired ||
+			!strings.Contains(rec.Body.String(), `"hint":"fleet login https://plane.example"`) {
 			t.Errorf("%s: old session: got status %d, body %s; want 403 requiring a signature, with a hint to log in", name, rec.Code, rec.Body)
 		}
 		w.loginAs("owner") // do what the hint says
@@ -163,7 +165,8 @@ func TestSignatureAllowsOneChange(t *testing.T) {
 	if rec := send(good); rec.Code != http.StatusOK {
 		t.Fatalf("send(good): got status %v, body %v; want status 200", rec.Code, rec.Body)
 	}
-	if log := w.do("GET", wire.PathAudit, w.creds["owner"], "").Body.String(); !strings.Contains(log, `"signed_by":"`+ssh.FingerprintSHA256(own.PublicKey())+`"`) {
+	if log := w.do("GET", wire.PathAudit, w.creds["owner"], "").
+		Body.String(); !strings.Contains(log, `"signed_by":"`+ssh.FingerprintSHA256(own.PublicKey())+`"`) {
 		t.Error("the audit log does not name the key")
 	}
 	if rec := send(good); codeOf(rec) != wire.CodeSignatureRequired {

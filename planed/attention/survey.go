@@ -180,7 +180,13 @@ func (s Survey) FailedBatches(ctx context.Context, from Rows) (orders int, batch
 		}
 		if i < 0 {
 			i = len(batches)
-			batches = append(batches, wire.FailedBatch{Submitter: o.Submitter, ID: o.BatchOrID(), Single: o.Terms.Batch == "", Kind: o.Terms.Kind, Release: o.Terms.Release})
+			batches = append(batches, wire.FailedBatch{
+				Submitter: o.Submitter,
+				ID:        o.BatchOrID(),
+				Single:    o.Terms.Batch == "",
+				Kind:      o.Terms.Kind,
+				Release:   o.Terms.Release,
+			})
 		}
 		b := &batches[i]
 		b.Count++

@@ -53,7 +53,8 @@ func Next(head wire.AuditHead, e wire.AuditEntry) (wire.AuditHead, error) {
 	case e.Seq != head.Seq+1:
 		return head, fmt.Errorf("audit entries are missing or in the wrong order: entry %d follows entry %d", e.Seq, head.Seq)
 	case e.Prev != head.Hash:
-		return head, fmt.Errorf("audit entry %d does not continue the chain: its \"prev\" field is %s, but the hash of entry %d is %s", e.Seq, e.Prev, head.Seq, head.Hash)
+		return head, fmt.Errorf("audit entry %d does not continue the chain: its \"prev\" field is %s, but the hash of entry %d is %s",
+			e.Seq, e.Prev, head.Seq, head.Hash)
 	case !ok || e.Hash != sum:
 		return head, fmt.Errorf("audit entry %d was altered: its content does not match its hash", e.Seq)
 	}

@@ -21,7 +21,13 @@ func chain(n int) []wire.AuditEntry {
 	head := Genesis
 	var all []wire.AuditEntry
 	for i := range n {
-		e := Link(head, Event{At: time.Unix(int64(i), 123456789), Actor: "person:dana", Action: "machine.admit", Subject: fmt.Sprint(i), Detail: map[string]string{"b": "<2>", "a": "1"}})
+		e := Link(head, Event{
+			At:      time.Unix(int64(i), 123456789),
+			Actor:   "person:dana",
+			Action:  "machine.admit",
+			Subject: fmt.Sprint(i),
+			Detail:  map[string]string{"b": "<2>", "a": "1"},
+		})
 		all, head = append(all, e), Head(e)
 	}
 	return all

@@ -28,7 +28,8 @@ func Read(r io.Reader, f func(wire.AuditEntry) error) error {
 		var e wire.AuditEntry
 		if err := json.Unmarshal(line, &e); err != nil || e.Seq == 0 {
 			if n > 1 && !lines.Scan() {
-				return fmt.Errorf("line %d is not an audit entry; it is the last line, so a crash may have truncated it: delete it and redo the change that it recorded", n)
+				return fmt.Errorf(
+					"line %d is not an audit entry; it is the last line, so a crash may have truncated it: delete it and redo the change that it recorded", n)
 			}
 			return fmt.Errorf("line %d is not an audit entry", n)
 		}

@@ -220,7 +220,8 @@ func (s *Sink) copy(entries []wire.AuditEntry) error {
 	}
 	for _, e := range entries {
 		if s.last.Hash != "" && e.Prev != s.last.Hash && s.path != "" {
-			return fmt.Errorf("entry %d of the audit log does not follow entry %d in the --audit-sink file; move that file away and restart planed", e.Seq, s.last.Seq)
+			return fmt.Errorf("entry %d of the audit log does not follow entry %d in the --audit-sink file; move that file away and restart planed",
+				e.Seq, s.last.Seq)
 		}
 		line, err := json.Marshal(e)
 		if err != nil {

@@ -56,7 +56,8 @@ run fleet audit verify first. Afterwards, the first release of planed cannot ope
 store, and its fleet cannot verify the log. The store's file does not shrink, but
 the freed space is reused.`,
 				Flags: append(command.JSONFlags(false), dataFlag(),
-					command.String(&prune.before, "before", "", "remove the entries before `SEQ|TIME`: an entry's number, a date (UTC), a date and time (this host's zone), or RFC 3339"),
+					command.String(&prune.before, "before", "",
+						"remove the entries before `SEQ|TIME`: an entry's number, a date (UTC), a date and time (this host's zone), or RFC 3339"),
 					command.String(&prune.exported, "exported", "", "`FILE` to which the entries were exported")),
 				Run: func(ctx context.Context, c *command.Call) error { return pruneAudit(ctx, c, prune) },
 			},
@@ -105,7 +106,8 @@ func pruneAudit(ctx context.Context, c *command.Call, opts pruneOptions) error {
 			return fault.New(fault.Refused, "audit_broken", "%s is not a valid copy of the audit log: %s", file, err)
 		}
 		if copied.Last.Seq+1 < seq {
-			return fault.New(fault.Refused, "audit_not_exported", "cannot remove unexported entries: export %s ends at entry %d, but must include all entries before %d", file, copied.Last.Seq, seq).
+			return fault.New(fault.Refused, "audit_not_exported",
+				"cannot remove unexported entries: export %s ends at entry %d, but must include all entries before %d", file, copied.Last.Seq, seq).
 				WithHint("export the log again, or use a lower --before")
 		}
 		r, err := m.PruneAudit(ctx, copied.First, copied.Last)

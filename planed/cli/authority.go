@@ -85,7 +85,8 @@ func caCommand() *command.Command {
 					"on one, the command lists the machine and changes nothing.",
 				Flags: append(command.JSONFlags(false), dataFlag(),
 					command.String(&renew.rootKey, "root-key", "", "root key: a `FILE` or a pkcs11: URI (default: root.key in the data directory)"),
-					command.String(&renew.intermediateKey, "intermediate-key", "", "keep the intermediate key in the hardware token at this pkcs11: `URI`; the key is created if missing"),
+					command.String(&renew.intermediateKey, "intermediate-key", "",
+						"keep the intermediate key in the hardware token at this pkcs11: `URI`; the key is created if missing"),
 					command.Bool(&renew.rehearse, "rehearse", "test the renewal and write nothing"),
 					command.Bool(&renew.force, "force", "renew even if this cuts off machines that still use a previous root"),
 				),
@@ -171,7 +172,10 @@ func renewAuthority(ctx context.Context, c *command.Call, opts renewOptions) err
 	}
 	steps = append(steps, step{"certificates of a new intermediate are valid", func() error { return next.Try(now, a.Root) }})
 	if rehearse {
-		steps = append(steps, step{"certificates of a new root are accepted if both roots are trusted, and refused if only the current root is", func() error { return a.RehearseRoot(now) }})
+		steps = append(steps, step{
+			"certificates of a new root are accepted if both roots are trusted, and refused if only the current root is",
+			func() error { return a.RehearseRoot(now) },
+		})
 	} else {
 		steps = append(steps, step{"the new intermediate is installed", func() error {
 			if err := r.Use(dir); err != nil {
@@ -212,7 +216,8 @@ func checkNobodyIsCutOff(ctx context.Context, c *command.Call, force bool) error
 		if behind.Count == 0 {
 			return nil
 		}
-		return fault.New(fault.Refused, "machines_behind", "cannot renew: these machines may still use a previous root certificate and would lose access: %s", behind).
+		return fault.New(fault.Refused, "machines_behind",
+			"cannot renew: these machines may still use a previous root certificate and would lose access: %s", behind).
 			WithHint("wait until they are back online, or delete them; if an online machine does not switch, fleet show explains why\n" +
 				"with --force, you must run fleet install again for each machine that still uses a previous root")
 	})

@@ -197,7 +197,8 @@ func TestPagesHaveSecondNameWithOwnCertificate(t *testing.T) {
 		t.Errorf("signing in at the second name: status %d", resp.StatusCode)
 	}
 
-	wantExit(t, 2, "has the same host as the plane URL", "serve", "--data", p.dir, "--pages-url", "https://localhost:1", "--pages-tls-cert", "c", "--pages-tls-key", "k")
+	wantExit(t, 2, "has the same host as the plane URL",
+		"serve", "--data", p.dir, "--pages-url", "https://localhost:1", "--pages-tls-cert", "c", "--pages-tls-key", "k")
 }
 
 func TestRefusedTLSVersionIsLogged(t *testing.T) {

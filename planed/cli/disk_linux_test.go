@@ -43,7 +43,10 @@ func TestPlaneSurvivesFullDisk(t *testing.T) { // R19
 	// more disk space.
 	refused := 0
 	for range 3000 {
-		_, err := owner.Admit(t.Context(), wire.AdmitRequest{InstallationDigest: secret.New("").Digest().Hex(), CredentialDigest: secret.New("").Digest().Hex()})
+		_, err := owner.Admit(t.Context(), wire.AdmitRequest{
+			InstallationDigest: secret.New("").Digest().Hex(),
+			CredentialDigest:   secret.New("").Digest().Hex(),
+		})
 		if err != nil {
 			if f := fault.Of(err); f.Exit != fault.Unreachable || !strings.Contains(f.Msg, "cannot write to its store") {
 				t.Fatalf(`got message %q, want exit fault.Unreachable and text containing "cannot write to its store"`, f.Msg)

@@ -86,7 +86,8 @@ func TestStartWaitsForSlowDiskAndTellsSystemd(t *testing.T) {
 	planed(t, "gate", "new", gate) // a new gate token makes the plane write to its store while it starts
 	p := initPlane(t, filepath.Join(dir, "data"), "--gate-token-file", gate)
 	p.program = filepath.Join(dir, "slow")
-	script := "#!/bin/sh\nNOTIFY_SOCKET=" + socket + " exec strace -D -f -o /dev/null -e trace=fdatasync -e inject=fdatasync:delay_enter=11s:when=1 " + binary() + ` "$@"`
+	script := "#!/bin/sh\nNOTIFY_SOCKET=" + socket +
+		" exec strace -D -f -o /dev/null -e trace=fdatasync -e inject=fdatasync:delay_enter=11s:when=1 " + binary() + ` "$@"`
 	if err := programs.WriteExecutable(p.program, []byte(script)); err != nil {
 		t.Fatal(err)
 	}

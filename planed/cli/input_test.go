@@ -189,7 +189,8 @@ func TestIncompleteAndLargeBodiesAreRefused(t *testing.T) {
 			strings.Repeat(fmt.Sprintf("%x\r\n%s\r\n", 4096, strings.Repeat(" ", 4096)), wire.MaxCheckBody/4096+2) + "0\r\n\r\n", "413"},
 		"deep": {fmt.Sprintf("Content-Length: %d\r\n", 20000), `{"later":` + strings.Repeat("[", 20000-9), "400"},
 	} {
-		conn, err := tls.Dial("tcp", strings.TrimPrefix(p.url, "https://"), &tls.Config{RootCAs: pool, ServerName: "localhost", NextProtos: []string{"http/1.1"}})
+		conn, err := tls.Dial("tcp", strings.TrimPrefix(p.url, "https://"),
+			&tls.Config{RootCAs: pool, ServerName: "localhost", NextProtos: []string{"http/1.1"}})
 		if err != nil {
 			t.Fatal(err)
 		}

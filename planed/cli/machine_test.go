@@ -39,7 +39,8 @@ func TestMachineFromAdmissionToDeletion(t *testing.T) { // R5, R14, R23
 		t.Fatalf("mustCheck(running): got %+v, want this machine at generation 1, with a mark and the default intervals", a)
 	}
 	m, err := owner.Machine(ctx, b.id)
-	if err != nil || m.Presence != wire.Present || m.Lifecycle.State != wire.LifecycleRunning || m.Readiness.State != wire.Ready || !m.Accepting || m.Name != "box" {
+	if err != nil || m.Presence != wire.Present || m.Lifecycle.State != wire.LifecycleRunning ||
+		m.Readiness.State != wire.Ready || !m.Accepting || m.Name != "box" {
 		t.Fatalf("Machine: got %+v, error %v; want box present, running, ready and accepting work", m, err)
 	}
 
@@ -120,7 +121,8 @@ func TestAmbiguousNameCountsAllMachines(t *testing.T) {
 	}
 	for _, word := range []string{"web", "we"} {
 		_, err := lookup.AtPlane(t.Context(), owner, word, false)
-		if f := fault.Of(err); f == nil || f.Code != "ambiguous" || !strings.Contains(f.Msg, "matches 103 machines") || !strings.HasSuffix(f.Msg, ", and 3 more") {
+		if f := fault.Of(err); f == nil || f.Code != "ambiguous" ||
+			!strings.Contains(f.Msg, "matches 103 machines") || !strings.HasSuffix(f.Msg, ", and 3 more") {
 			t.Errorf("%s: AtPlane: got %v, want an ambiguity that counts 103 machines and omits 3", word, err)
 		}
 	}

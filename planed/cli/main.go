@@ -129,7 +129,8 @@ func givenDataDir(c *command.Call) (dir string) {
 func dataDir(c *command.Call) (string, error) {
 	dir := givenDataDir(c)
 	if dir == "" {
-		return "", fault.Usagef("--data DIR is missing").WithHint("use the directory that was given to planed init; for the service, that is %s", setup.PlaneDir)
+		return "", fault.Usagef("--data DIR is missing").
+			WithHint("use the directory that was given to planed init; for the service, that is %s", setup.PlaneDir)
 	}
 	return filepath.Abs(dir)
 }

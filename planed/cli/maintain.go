@@ -241,7 +241,8 @@ The previous store is kept in the data directory as ` + restore.FormerFile + `.
 A PostgreSQL plane is also restored to a file. Stop all replicas first. Afterwards, move the
 store to a new database with planed migrate.`,
 		Flags: append(command.JSONFlags(false), requiredDataFlag(),
-			command.String(&opts.replayAudit, "replay-audit", "", "read a copy of the audit log from `FILE`, and apply the deletions, locks and cancellations made since the backup"),
+			command.String(&opts.replayAudit, "replay-audit", "",
+				"read a copy of the audit log from `FILE`, and apply the deletions, locks and cancellations made since the backup"),
 			databaseLostFlag(&opts.databaseLost),
 			command.Bool(&opts.acceptOtherRoot, "accept-other-root", "restore even if the machines do not trust the root in the data directory"),
 			command.Bool(&opts.acceptLostDeletions, "accept-lost-deletions", "restore without a copy of the audit log")),
@@ -253,7 +254,8 @@ store to a new database with planed migrate.`,
 			o := restore.Options{Dir: dir, Backup: opts.file, Audit: opts.replayAudit, Accept: opts.acceptLostDeletions,
 				DatabaseLost: opts.databaseLost, OtherRoot: opts.acceptOtherRoot, Now: time.Now}
 			if isServerBackup(opts.file) {
-				return fault.Usagef("%s is the backup of a whole server", opts.file).WithHint("%s", command.Quote("sudo", "planed", "setup", "--restore", opts.file))
+				return fault.Usagef("%s is the backup of a whole server", opts.file).
+					WithHint("%s", command.Quote("sudo", "planed", "setup", "--restore", opts.file))
 			}
 			if (o.Audit == "") != o.Accept {
 				return fault.Usagef("use either --replay-audit FILE or --accept-lost-deletions").
@@ -312,7 +314,8 @@ func printLosses(r *restore.Report, line func(subject, format string, args ...an
 			}
 		}
 		for _, l := range p.Lost {
-			line("lost", "%s %s: %s; if this machine has not reconnected after ten minutes, install it again (delete it first if fleet ls lists it)", l.Machine, l.Name, l.Why)
+			line("lost", "%s %s: %s; if this machine has not reconnected after ten minutes, install it again (delete it first if fleet ls lists it)",
+				l.Machine, l.Name, l.Why)
 		}
 		for _, u := range p.Undone {
 			line("undone", "%s", describeUndone(u))

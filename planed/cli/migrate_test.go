@@ -76,7 +76,8 @@ func TestRunningPlaneMovesToPostgresAndBack(t *testing.T) { // R19, R23
 	// Only planed migrate gets this variable. A DSN without a database name therefore works for planed migrate, but
 	// not for the plane, which is already running.
 	t.Setenv("PGDATABASE", db.Name)
-	wantExit(t, fault.Refused, "running planed cannot use", "migrate", "--from", p.dir, "--postgres-dsn-file", p.dsnFile(strings.Replace(db.DSN(), "/"+db.Name+"?", "/?", 1)))
+	wantExit(t, fault.Refused, "running planed cannot use",
+		"migrate", "--from", p.dir, "--postgres-dsn-file", p.dsnFile(strings.Replace(db.DSN(), "/"+db.Name+"?", "/?", 1)))
 	dsn := p.dsnFile(db.DSN(proxy.Addr))
 
 	// killDuring pauses a migration when it sends the given SQL statement, checks that the plane answers 503, and
@@ -180,7 +181,8 @@ func TestStoppedPostgresPlaneCanBeMaintained(t *testing.T) {
 		t.Fatal("the plane cannot read postgres.json:", err)
 	}
 	backup, log := filepath.Join(t.TempDir(), "backup"), filepath.Join(t.TempDir(), "log")
-	for _, args := range [][]string{{"recover-owner"}, {"audit", "export", log}, {"audit", "prune", "--before", "2", "--exported", log}, {"check"}, {"ca", "renew"}, {"backup", backup}} {
+	for _, args := range [][]string{{"recover-owner"}, {"audit", "export", log},
+		{"audit", "prune", "--before", "2", "--exported", log}, {"check"}, {"ca", "renew"}, {"backup", backup}} {
 		wantExit(t, 0, "", append(args, "--data", p.dir)...)
 	}
 

@@ -61,17 +61,24 @@ func TestForeignCertificatesAreRefused(t *testing.T) { // R13, R27
 		"with serverAuth": forge(t, ours, m.id, m.key, func(c *x509.Certificate) {
 			c.ExtKeyUsage = append(c.ExtKeyUsage, x509.ExtKeyUsageServerAuth)
 		}),
-		"a server's":                        forge(t, ours, m.id, m.key, func(c *x509.Certificate) { c.ExtKeyUsage = []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth} }),
-		"for any purpose":                   forge(t, ours, m.id, m.key, func(c *x509.Certificate) { c.ExtKeyUsage = []x509.ExtKeyUsage{x509.ExtKeyUsageAny} }),
-		"without a purpose":                 forge(t, ours, m.id, m.key, func(c *x509.Certificate) { c.ExtKeyUsage = nil }),
-		"of another trust domain":           forge(t, ours, m.id, m.key, func(c *x509.Certificate) { c.URIs[0].Host = "elsewhere" }),
-		"with two names":                    forge(t, ours, m.id, m.key, func(c *x509.Certificate) { c.URIs = append(c.URIs, ca.MachineURI("localhost", other.id)) }),
+		"a server's": forge(t, ours, m.id, m.key, func(c *x509.Certificate) {
+			c.ExtKeyUsage = []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth}
+		}),
+		"for any purpose":         forge(t, ours, m.id, m.key, func(c *x509.Certificate) { c.ExtKeyUsage = []x509.ExtKeyUsage{x509.ExtKeyUsageAny} }),
+		"without a purpose":       forge(t, ours, m.id, m.key, func(c *x509.Certificate) { c.ExtKeyUsage = nil }),
+		"of another trust domain": forge(t, ours, m.id, m.key, func(c *x509.Certificate) { c.URIs[0].Host = "elsewhere" }),
+		"with two names": forge(t, ours, m.id, m.key, func(c *x509.Certificate) {
+			c.URIs = append(c.URIs, ca.MachineURI("localhost", other.id))
+		}),
 		"with a host's name too":            forge(t, ours, m.id, m.key, func(c *x509.Certificate) { c.DNSNames = []string{"localhost"} }),
 		"with a longer path":                forge(t, ours, m.id, m.key, func(c *x509.Certificate) { c.URIs[0].Path += "/x" }),
 		"with a query":                      forge(t, ours, m.id, m.key, func(c *x509.Certificate) { c.URIs[0].RawQuery = "a=b" }),
 		"with the name only in the subject": forge(t, ours, m.id, m.key, func(c *x509.Certificate) { c.URIs = nil }),
 		"an authority's":                    {Certificate: [][]byte{ours.Intermediate.Raw}, PrivateKey: ours.Key},
-		"with another's signature":          {Certificate: [][]byte{append(slices.Clone(leafOf(m.cert)[:len(leafOf(m.cert))-4]), 1, 2, 3, 4), ours.Intermediate.Raw}, PrivateKey: m.key},
+		"with another's signature": {
+			Certificate: [][]byte{append(slices.Clone(leafOf(m.cert)[:len(leafOf(m.cert))-4]), 1, 2, 3, 4), ours.Intermediate.Raw},
+			PrivateKey:  m.key,
+		},
 	} {
 		if status, words := m.over(cert, wire.PathCheck, running); status != 0 || !strings.Contains(words, "remote error: tls: ") {
 			t.Errorf("a certificate %s gets %d %s", name, status, words)
@@ -160,7 +167,8 @@ func TestStolenBearerIsRefusedWithMutualTLS(t *testing.T) { // R22, R27
 	}
 	// Somebody who stole the certificate and its key cannot get another certificate
 	// without the bearer secret, or with the bearer secret of another machine.
-	if status, _, err := m.do(m.cert, wire.PathCertificate, fmt.Sprintf(`{"csr":%q}`, csr(t, &x509.CertificateRequest{}, m.key)), ""); err != nil || status != http.StatusUnauthorized {
+	if status, _, err := m.do(m.cert, wire.PathCertificate, fmt.Sprintf(`{"csr":%q}`, csr(t, &x509.CertificateRequest{}, m.key)), ""); err != nil ||
+		status != http.StatusUnauthorized {
 		t.Errorf("request to PathCertificate: got status %v, error %v; want status 401 and no error", status, err)
 	}
 	other := p.mtlsBox(c, mtls, "other")
@@ -287,7 +295,8 @@ func TestDeletionEndsCertificateOnOpenConnection(t *testing.T) { // R23, R27
 	if status, body := m.certify(m.key, nil); status != http.StatusGone {
 		t.Errorf("certify(m.key, nil): got status %v, body %v; want status 410", status, body)
 	}
-	if status, body := m.over(m.cert, wire.PathRotate, fmt.Sprintf(`{"generation":2,"digest":"%s"}`, secret.New("fm_").Digest().Hex())); status != http.StatusGone {
+	if status, body := m.over(m.cert, wire.PathRotate,
+		fmt.Sprintf(`{"generation":2,"digest":"%s"}`, secret.New("fm_").Digest().Hex())); status != http.StatusGone {
 		t.Errorf("request to PathRotate: got status %v, body %v; want status 410", status, body)
 	}
 }

@@ -131,7 +131,10 @@ func pair(t *testing.T, chain string, key *ecdsa.PrivateKey) tls.Certificate {
 func (m *mtlsBox) with(c tls.Certificate) *http.Client {
 	pool := x509.NewCertPool()
 	pool.AppendCertsFromPEM([]byte(m.p.roots))
-	tr := &http.Transport{TLSClientConfig: &tls.Config{RootCAs: pool, GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return &c, nil }}}
+	tr := &http.Transport{TLSClientConfig: &tls.Config{
+		RootCAs:              pool,
+		GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return &c, nil },
+	}}
 	m.p.t.Cleanup(tr.CloseIdleConnections)
 	return &http.Client{Transport: tr, Timeout: 20 * time.Second}
 }

@@ -191,7 +191,10 @@ func TestSIGTERMFinishesRequests(t *testing.T) {
 	for range 8 {
 		wg.Go(func() {
 			for {
-				a, err := owner.Admit(t.Context(), wire.AdmitRequest{InstallationDigest: secret.New("").Digest().Hex(), CredentialDigest: secret.New("").Digest().Hex()})
+				a, err := owner.Admit(t.Context(), wire.AdmitRequest{
+					InstallationDigest: secret.New("").Digest().Hex(),
+					CredentialDigest:   secret.New("").Digest().Hex(),
+				})
 				if err != nil {
 					return
 				}
@@ -289,7 +292,8 @@ func TestDamagedStoreIsExplained(t *testing.T) {
 		if err := os.WriteFile(file, b, 0o600); err != nil {
 			t.Fatal(err)
 		}
-		if _, errOut, exit := planed(t, "serve", "--data", p.dir); exit != fault.Failure || !strings.Contains(errOut, "store") || strings.Contains(errOut, "panic") {
+		if _, errOut, exit := planed(t, "serve", "--data", p.dir); exit != fault.Failure ||
+			!strings.Contains(errOut, "store") || strings.Contains(errOut, "panic") {
 			t.Errorf(`%s: planed serve: got exit %d, stderr %s; want exit fault.Failure, stderr containing "store" and without "panic"`, name, exit, errOut)
 		}
 	}
@@ -366,12 +370,15 @@ func TestFilesAndLogContainNoAddress(t *testing.T) { // R18
 	dialer := &net.Dialer{LocalAddr: &net.TCPAddr{IP: net.ParseIP(from)}}
 	b.http.Transport.(*http.Transport).DialContext = dialer.DialContext
 	b.admit(owner, "")
-	b.mustCheck(`{"name":"` + from + `","boot":"` + from + `","version":"` + from + `","lifecycle":{"state":"running"},"readiness":{"blockers":[{"code":"no_route","detail":"cannot reach ` + from + `:22","remedy":"ping ` + from + `"}]}}`)
+	b.mustCheck(`{"name":"` + from + `","boot":"` + from + `","version":"` + from +
+		`","lifecycle":{"state":"running"},"readiness":{"blockers":[{"code":"no_route","detail":"cannot reach ` +
+		from + `:22","remedy":"ping ` + from + `"}]}}`)
 	b.check("<html>")
 	if status, _, err := b.post(wire.PathLogin, secret.New("x"), `{"nonce":"x"}`); err != nil || status == http.StatusOK {
 		t.Fatalf("request to PathLogin: got status %v, error %v; want status other than 200 and no error", status, err)
 	}
-	if status, _, err := b.post(wire.PathLogin, secret.New("x"), `{"nonce":"x","url":"`+p.url+`","public_key":"`+aKey+`"}`); err != nil || status != http.StatusUnauthorized {
+	if status, _, err := b.post(wire.PathLogin, secret.New("x"),
+		`{"nonce":"x","url":"`+p.url+`","public_key":"`+aKey+`"}`); err != nil || status != http.StatusUnauthorized {
 		t.Fatalf("request to PathLogin: got status %v, error %v; want status 401 and no error", status, err)
 	}
 	// Make net/http log an error that contains the address.
@@ -415,12 +422,19 @@ func TestInvalidArgumentsAreUsageErrors(t *testing.T) {
 	t.Parallel()
 	dir := filepath.Join(t.TempDir(), "data")
 	for _, args := range [][]string{
-		{"serve"}, {"init", "--data", dir}, {"init", "--data", dir, "--url", "http://plane.example"}, {"init", "--data", dir, "--url", "https://plane.example/path"},
+		{"serve"},
+		{"init", "--data", dir},
+		{"init", "--data", dir, "--url", "http://plane.example"},
+		{"init", "--data", dir, "--url", "https://plane.example/path"},
 		{"serve", "--data", dir, "--check-rate", "-1"},
-		{"serve", "--data", dir, "--check-interval", "5s"}, {"serve", "--data", dir, "--test-floor", "11s"},
+		{"serve", "--data", dir, "--check-interval", "5s"},
+		{"serve", "--data", dir, "--test-floor", "11s"},
 		{"serve", "--data", dir, "--test-silence", "1m"},
-		{"serve", "--data", dir, "--metrics-listen", "0.0.0.0:9"}, {"serve", "--data", dir, "--tls-cert", "x"}, {"serve", "--data", dir, "--nonsense"},
-		{"backup", "--data", dir}, {"nonsense"},
+		{"serve", "--data", dir, "--metrics-listen", "0.0.0.0:9"},
+		{"serve", "--data", dir, "--tls-cert", "x"},
+		{"serve", "--data", dir, "--nonsense"},
+		{"backup", "--data", dir},
+		{"nonsense"},
 	} {
 		if _, errOut, exit := planed(t, args...); exit != fault.Usage || errOut == "" {
 			t.Errorf("%v: planed: got exit %d, stderr %s; want exit fault.Usage and non-empty stderr", args, exit, errOut)

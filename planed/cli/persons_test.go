@@ -94,7 +94,8 @@ func TestInvitationWithKeyOfAnotherPersonIsExplained(t *testing.T) {
 	}
 	zoe, fingerprint := invite("zoe"), ssh.FingerprintSHA256(key.PublicKey())
 	_, err := p.login(key, zoe)
-	if f := fault.Of(err); f == nil || !strings.Contains(f.Msg, "the invitation is for zoe, but this key belongs to mo") || !strings.HasSuffix(f.Hint, "fleet person key rm mo "+fingerprint) {
+	if f := fault.Of(err); f == nil || !strings.Contains(f.Msg, "the invitation is for zoe, but this key belongs to mo") ||
+		!strings.HasSuffix(f.Hint, "fleet person key rm mo "+fingerprint) {
 		t.Fatalf("login(key, zoe): got %+v, want a message that names mo and a hint to remove the key", f)
 	}
 	if _, err := dana.RemoveKey(t.Context(), "mo", fingerprint); err != nil {

@@ -68,7 +68,8 @@ func (p *proxied) configure(name string, oldNew ...string) string {
 func (p *proxied) background(program string, args ...string) (*exec.Cmd, *programs.Output) {
 	cmd := exec.Command(program, args...)
 	out := &programs.Output{}
-	cmd.Env = []string{"PATH=" + os.Getenv("PATH"), "HOME=" + p.work, "XDG_RUNTIME_DIR=" + p.work, "FLEET_NO_MUX=1", "SSL_CERT_FILE=" + filepath.Join(p.work, "cert")}
+	cmd.Env = []string{"PATH=" + os.Getenv("PATH"), "HOME=" + p.work, "XDG_RUNTIME_DIR=" + p.work,
+		"FLEET_NO_MUX=1", "SSL_CERT_FILE=" + filepath.Join(p.work, "cert")}
 	cmd.Stdout = out
 	cmd.Stderr = out
 	succeed(p.t, cmd.Start())

@@ -119,7 +119,8 @@ func restoreAndReplay(t *testing.T, p *plane) {
 	}
 	log := p.auditCopy(owner, "audit.jsonl")
 
-	if _, errOut, exit := planed(t, "restore", "--data", p.dir, backup, "--replay-audit", log); exit != fault.Refused || !strings.Contains(errOut, "stop planed") {
+	if _, errOut, exit := planed(t, "restore", "--data", p.dir, backup, "--replay-audit", log); exit != fault.Refused ||
+		!strings.Contains(errOut, "stop planed") {
 		t.Fatal("a running plane's store was replaced:", exit, errOut)
 	}
 	p.term()
@@ -331,8 +332,10 @@ func refusals(t *testing.T, p *plane, backup, log string) {
 			l[len(l)-2] = strings.Replace(l[len(l)-2], "token.delete", "token.create", 1)
 			return l
 		}))}, fault.Refused, "altered"},
-		"a log from before the backup": {[]string{backup, "--replay-audit", copyOf(log, lines(func(l []string) []string { return l[:2] }))}, fault.Refused, "the last entry in the backup"},
-		"a log of something else":      {[]string{backup, "--replay-audit", copyOf(log, func([]byte) []byte { return []byte("hello\n") })}, fault.Refused, "line 1"},
+		"a log from before the backup": {[]string{backup, "--replay-audit", copyOf(log, lines(func(l []string) []string { return l[:2] }))},
+			fault.Refused, "the last entry in the backup"},
+		"a log of something else": {[]string{backup, "--replay-audit", copyOf(log, func([]byte) []byte { return []byte("hello\n") })},
+			fault.Refused, "line 1"},
 	} {
 		_, errOut, exit := planed(t, append([]string{"restore", "--data", p.dir}, c.args...)...)
 		if exit != c.exit || !strings.Contains(errOut, c.says) {

@@ -92,9 +92,11 @@ func (opts *serveOptions) flags() command.Flags {
 	general := command.Flags{
 		requiredDataFlag(),
 		command.Strings(&opts.listen, "listen", "listen on `ADDR` (default: all addresses, port of the URL); can be given several times"),
-		command.String(&opts.auditSink, "audit-sink", "", "copy the audit log to `FILE`, to standard output if the value is -, or to the system log if it is syslog"),
+		command.String(&opts.auditSink, "audit-sink", "",
+			"copy the audit log to `FILE`, to standard output if the value is -, or to the system log if it is syslog"),
 		command.String(&opts.notify, "notify", "", "run `PROGRAM` with a JSON document on standard input when something needs attention"),
-		command.Bool(&opts.notifyGroup, "notify-group", "send one notification for all machines with the same cause (default: on for mail, chats and new planes)").SetAnywhere(&opts.notifyGroupSet),
+		command.Bool(&opts.notifyGroup, "notify-group",
+			"send one notification for all machines with the same cause (default: on for mail, chats and new planes)").SetAnywhere(&opts.notifyGroupSet),
 		command.Bool(&opts.requireTouch, "require-touch", "require a touch of a security key to admit and approve machines"),
 		command.String(&opts.logLevel, "log-level", "info", "debug, info, warn or error"),
 		command.Bool(&opts.logJSON, "log-json", "write the log as JSON Lines"),
@@ -104,9 +106,12 @@ func (opts *serveOptions) flags() command.Flags {
 	}
 	checks := command.Flags{
 		command.Duration(&opts.checkInterval, "check-interval", 30*time.Second, "machines check in every `D`").SetAnywhere(&opts.checkIntervalSet),
-		command.Int(&opts.checkRate, "check-rate", checkinterval.DefaultRate, "lengthen the check-in interval to keep the plane under `N` check-ins per second; the interval is fixed if N is 0, or if --check-interval is given without this flag").SetAnywhere(&opts.checkRateSet),
+		command.Int(&opts.checkRate, "check-rate", checkinterval.DefaultRate,
+			"lengthen the check-in interval to keep the plane under `N` check-ins per second; the interval is fixed if N is 0, or if --check-interval is given without this flag").
+			SetAnywhere(&opts.checkRateSet),
 		command.String(&opts.gateTokenFile, "gate-token-file", "", "require the gate token in `FILE` from machines (create it with planed gate new)"),
-		command.String(&opts.gateTokenSecondaryFile, "gate-token-secondary-file", "", "also accept the token in `FILE`; a rotation writes the new token to this file (default: the path of --gate-token-file plus .secondary)"),
+		command.String(&opts.gateTokenSecondaryFile, "gate-token-secondary-file", "",
+			"also accept the token in `FILE`; a rotation writes the new token to this file (default: the path of --gate-token-file plus .secondary)"),
 	}
 	certificates := command.Flags{
 		command.String(&opts.tlsCert, "tls-cert", "", "use the certificate chain in `FILE` instead of the plane's own"),
@@ -115,17 +120,22 @@ func (opts *serveOptions) flags() command.Flags {
 		command.String(&opts.pages.cert, "pages-tls-cert", "", "use the certificate chain in `FILE` for the name in --pages-url"),
 		command.String(&opts.pages.key, "pages-tls-key", "", "read the key for --pages-tls-cert from `FILE`"),
 		command.String(&opts.mtlsListen, "mtls-listen", "", "listen on `ADDR` for mutual TLS; load balancers must pass TLS through"),
-		command.String(&opts.mtlsURL, "mtls-url", "", "`URL` at which machines reach --mtls-listen (default: host of the plane's URL, port of ADDR)").SetAnywhere(&opts.mtlsURLSet),
-		command.Duration(&opts.certificateLife, "certificate-life", api.CertificateLife, "machine certificates are valid for `D`").SetAnywhere(&opts.certificateLifeSet),
+		command.String(&opts.mtlsURL, "mtls-url", "",
+			"`URL` at which machines reach --mtls-listen (default: host of the plane's URL, port of ADDR)").SetAnywhere(&opts.mtlsURLSet),
+		command.Duration(&opts.certificateLife, "certificate-life", api.CertificateLife,
+			"machine certificates are valid for `D`").SetAnywhere(&opts.certificateLifeSet),
 	}
 	replicas := command.Flags{
-		command.String(&opts.dsnFile, "postgres-dsn-file", "", "run as a replica on the PostgreSQL database whose connection string is in `FILE` (see planed migrate)"),
+		command.String(&opts.dsnFile, "postgres-dsn-file", "",
+			"run as a replica on the PostgreSQL database whose connection string is in `FILE` (see planed migrate)"),
 		command.String(&opts.replicaName, "replica-name", "", "`NAME` of this replica (default: host name and port)"),
-		command.Duration(&opts.drainDelay, "drain-delay", 0, "after SIGTERM, keep serving for `D` while /healthz fails, so that a load balancer has time to stop sending requests"),
+		command.Duration(&opts.drainDelay, "drain-delay", 0,
+			"after SIGTERM, keep serving for `D` while /healthz fails, so that a load balancer has time to stop sending requests"),
 	}
 	labs := command.Flags{
 		command.Duration(&opts.testFloor, "test-floor", 0, "lower the minimum time between check-ins from 10 s to `D`"),
-		command.Duration(&opts.testSilence, "test-silence", 0, "a machine stays present for at least `D` after a check-in (default: twelve times --test-floor)"),
+		command.Duration(&opts.testSilence, "test-silence", 0,
+			"a machine stays present for at least `D` after a check-in (default: twelve times --test-floor)"),
 	}
 	return slices.Concat(general, checks.For("checks"), certificates.For("certificates"), replicas.For("replicas"), labs.For("test labs"))
 }

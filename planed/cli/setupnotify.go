@@ -14,7 +14,8 @@ import (
 func (opts *setupOptions) notifyFlags() command.Flags {
 	return command.Flags{
 		command.String(&opts.webhookFile, "webhook-file", "", "post to the webhook whose URL is in `FILE`"),
-		command.Choice(&opts.Notify.Format, "webhook-format", "", "post `FORMAT`: plain for ntfy, text for a chat that rejects other fields, or json (default: chosen by the URL)", "json", "text", "plain"),
+		command.Choice(&opts.Notify.Format, "webhook-format", "",
+			"post `FORMAT`: plain for ntfy, text for a chat that rejects other fields, or json (default: chosen by the URL)", "json", "text", "plain"),
 		command.String(&opts.Notify.To, "mail-to", "", "send mail to `ADDRESS`"),
 		command.String(&opts.Notify.From, "mail-from", "", "the sender's `ADDRESS` (default: same as --mail-to)"),
 		command.String(&opts.Notify.SMTP, "smtp", "", "`URL` of the mail server: smtps://HOST[:PORT] or smtp://HOST[:PORT]"),

@@ -211,7 +211,8 @@ func TestAuditSinkWritesToSyslog(t *testing.T) {
 	// log/syslog tries /dev/log, /var/run/syslog and /var/run/log, in this order. The wrapper therefore mounts dir
 	// over /run, and also mounts the test's socket over /dev/log if the host has one.
 	wrap := filepath.Join(dir, "planed")
-	script := "#!/bin/sh\nexec unshare -m sh -c 'mount --bind " + dir + " /run && { [ ! -S /dev/log ] || mount --bind " + dir + "/syslog /dev/log; } && exec \"$@\"' sh " + binary() + ` "$@"` + "\n"
+	script := "#!/bin/sh\nexec unshare -m sh -c 'mount --bind " + dir + " /run && { [ ! -S /dev/log ] || mount --bind " +
+		dir + "/syslog /dev/log; } && exec \"$@\"' sh " + binary() + ` "$@"` + "\n"
 	if err := programs.WriteExecutable(wrap, []byte(script)); err != nil {
 		t.Fatal(err)
 	}

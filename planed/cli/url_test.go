@@ -92,7 +92,8 @@ func TestInvalidStatementsAreRefused(t *testing.T) { // R26, R37
 		_, err := c.SteerRotation(t.Context(), wire.MaterialURL, try.req)
 		t.Run(name, func(t *testing.T) { refusedWith(t, err, try.code, try.words) })
 	}
-	if r, err := c.MaterialRotation(t.Context(), wire.MaterialURL); err != nil || r.State != wire.RotationIdle || r.Next != 2 || r.Value != p.url || len(r.Planes) != 1 {
+	if r, err := c.MaterialRotation(t.Context(), wire.MaterialURL); err != nil ||
+		r.State != wire.RotationIdle || r.Next != 2 || r.Value != p.url || len(r.Planes) != 1 {
 		t.Fatalf("MaterialRotation: got %+v, error %v; want an idle rotation at the original URL, with 2 as the next version", r, err)
 	}
 }

@@ -77,8 +77,12 @@ func TestPersonApprovesMachineOnWebPage(t *testing.T) { // R7
 	apply := func() (code string, poll secret.Text) {
 		t.Helper()
 		poll = secret.New("fp_")
-		a, err := p.client(secret.Text{}).Enroll(t.Context(), wire.EnrollRequest{InstallationDigest: secret.New("").Digest().Hex(), CredentialDigest: secret.New("fm_").Digest().Hex(),
-			PollDigest: poll.Digest().Hex(), Report: wire.EnrollReport{Host: "box", Account: "ops", OS: "linux", Arch: "amd64", Scope: "user"}})
+		a, err := p.client(secret.Text{}).Enroll(t.Context(), wire.EnrollRequest{
+			InstallationDigest: secret.New("").Digest().Hex(),
+			CredentialDigest:   secret.New("fm_").Digest().Hex(),
+			PollDigest:         poll.Digest().Hex(),
+			Report:             wire.EnrollReport{Host: "box", Account: "ops", OS: "linux", Arch: "amd64", Scope: "user"},
+		})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -89,7 +93,10 @@ func TestPersonApprovesMachineOnWebPage(t *testing.T) { // R7
 		return read(browser.PostForm(p.url+"/approve/decide", url.Values{"token": {token}, "code": {code}, "decision": {decision}}))
 	}
 	code, poll := apply()
-	if page := read(browser.PostForm(p.url+"/approve/look", url.Values{"token": {token}, "code": {code}})); !strings.Contains(page, "They have not been verified") || !strings.Contains(page, "ops") {
+	if page := read(browser.PostForm(p.url+"/approve/look", url.Values{
+		"token": {token},
+		"code":  {code},
+	})); !strings.Contains(page, "They have not been verified") || !strings.Contains(page, "ops") {
 		t.Fatalf(`read: got %q, want text containing "They have not been verified" and "ops"`, page)
 	}
 	if page := decide(code, "approve"); !strings.Contains(page, "Admitted") {
@@ -108,7 +115,8 @@ func TestPersonApprovesMachineOnWebPage(t *testing.T) { // R7
 	}
 	ask := func(bearer, path, body string) string {
 		t.Helper()
-		out, err := exec.Command(curl, "-sS", "-i", "--cacert", roots, "-X", "POST", "-H", "Authorization: Bearer "+bearer, "-d", body, p.url+path).CombinedOutput()
+		out, err := exec.Command(curl, "-sS", "-i", "--cacert", roots, "-X", "POST",
+			"-H", "Authorization: Bearer "+bearer, "-d", body, p.url+path).CombinedOutput()
 		if err != nil {
 			t.Fatalf("POST -H failed: %v, output: %s", err, string(out))
 		}

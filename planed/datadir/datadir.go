@@ -183,7 +183,8 @@ func begin(o *Options) (plan, error) {
 		}
 		if begun != p {
 			return p, fault.New(fault.Refused, wire.CodeConflict,
-				"an interrupted planed init left %s incomplete; it was started with URL %s, owner %s and root key %s", o.Dir, begun.URL, begun.Owner, begun.RootKey).
+				"an interrupted planed init left %s incomplete; it was started with URL %s, owner %s and root key %s",
+				o.Dir, begun.URL, begun.Owner, begun.RootKey).
 				WithHint("run planed init again with these values to finish, or remove %s to start over", o.Dir)
 		}
 		return p, nil

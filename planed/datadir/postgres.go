@@ -74,7 +74,8 @@ func UsePostgres(dir, dsnFile string) error {
 			return err
 		case token == "":
 			return fault.New(fault.Refused, wire.CodeConflict, "the store of this plane is in %s, not in PostgreSQL", path).
-				WithHint("remove --postgres-dsn-file, or move the store with planed migrate --from %s --postgres-dsn-file %s", command.Quote(dir), command.Quote(dsnFile))
+				WithHint("remove --postgres-dsn-file, or move the store with planed migrate --from %s --postgres-dsn-file %s",
+					command.Quote(dir), command.Quote(dsnFile))
 		}
 	} else if abs, _ := filepath.Abs(dsnFile); abs != old { // test the new file before it replaces a working one
 		s, err := openPostgres(dir, dsnFile, postgres.Options{Offline: true})

@@ -23,7 +23,11 @@ func (f *flooded) digest() (d secret.Digest) {
 
 func (f *flooded) add(from Network) *Waiting {
 	f.now = f.now.Add(time.Microsecond)
-	w := &Waiting{Request: Request{Installation: f.digest(), Poll: f.digest(), At: f.now, ExpiresAt: f.now.Add(Life), From: from}, Code: f.digest(), Heard: f.now}
+	w := &Waiting{
+		Request: Request{Installation: f.digest(), Poll: f.digest(), At: f.now, ExpiresAt: f.now.Add(Life), From: from},
+		Code:    f.digest(),
+		Heard:   f.now,
+	}
 	if !f.Add(w) {
 		return nil
 	}

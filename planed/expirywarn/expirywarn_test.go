@@ -39,7 +39,11 @@ func TestSoon(t *testing.T) {
 	for _, e := range soon {
 		got = append(got, e.Summary())
 	}
-	want := []string{"the certificate of the pages expired on 2029-12-31", "the token ci expires on 2030-01-04", "the plane's intermediate expires on 2030-03-02"}
+	want := []string{
+		"the certificate of the pages expired on 2029-12-31",
+		"the token ci expires on 2030-01-04",
+		"the plane's intermediate expires on 2030-03-02",
+	}
 	if err != nil || !slices.Equal(got, want) {
 		t.Errorf("got %q, %v", got, err)
 	}

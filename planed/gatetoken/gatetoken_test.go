@@ -97,7 +97,13 @@ func TestGateFileMustBePrivate(t *testing.T) {
 }
 
 func TestEmptyOrEqualSecondaryCountsAsNone(t *testing.T) { // R26
-	for name, content := range map[string]string{"missing": "-", "empty": "", "blank": " \n", "equal": line("1", oldValue), "equal under another number": line("2", oldValue)} {
+	for name, content := range map[string]string{
+		"missing":                    "-",
+		"empty":                      "",
+		"blank":                      " \n",
+		"equal":                      line("1", oldValue),
+		"equal under another number": line("2", oldValue),
+	} {
 		t.Run(name, func(t *testing.T) {
 			p, s := paths(t)
 			write(t, p, "\n 1\t"+oldValue+" \r\n")

@@ -123,14 +123,16 @@ func (m SharedSetting) Load() (primary rotation.Holding, secondary *rotation.Hol
 	edited := m.edited(s, found, held)
 	use := choose(s, found, pool, edited)
 	if use.primary == nil {
-		return primary, nil, nil, fmt.Errorf("version %d of the gate token in %s was retired, and the current one is lost; replace the file with one from planed gate new --version %d",
+		return primary, nil, nil, fmt.Errorf(
+			"version %d of the gate token in %s was retired, and the current one is lost; replace the file with one from planed gate new --version %d",
 			found.primary.version, m.primary, s.High+1)
 	}
 	m.revertedAt.Store(nil)
 	if edited && (found.hasRetired(s) || found.undoesSwap(s)) {
 		m.noteReverted(s, found)
 	} else if !use.same(found) {
-		m.Log.Warn("the gate token files do not match the plane's rotation state; using the plane's own tokens", "found", found.primary.version, "current", s.Target())
+		m.Log.Warn("the gate token files do not match the plane's rotation state; using the plane's own tokens",
+			"found", found.primary.version, "current", s.Target())
 	}
 	primary, secondary = use.Holdings()
 	return primary, secondary, func() { m.Hold(found) }, nil

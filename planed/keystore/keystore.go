@@ -59,7 +59,8 @@ func Create(ctx context.Context, uri string) (crypto.Signer, error) { return ope
 
 func open(ctx context.Context, uri string, create bool) (crypto.Signer, error) {
 	if strings.Contains(uri, "pin-value=") {
-		return nil, fault.Usagef("the PIN of a hardware token must not be in its URI").WithHint("write the PIN to a private file and add it to the URI: …?module-path=…&pin-source=FILE")
+		return nil, fault.Usagef("the PIN of a hardware token must not be in its URI").
+			WithHint("write the PIN to a private file and add it to the URI: …?module-path=…&pin-source=FILE")
 	}
 	k, err := fromToken(ctx, uri, create)
 	if err != nil {

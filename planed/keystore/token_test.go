@@ -33,7 +33,8 @@ func TestKeyInTokenSignsCertificates(t *testing.T) {
 		}
 	}
 	t.Setenv("SOFTHSM2_CONF", conf)
-	if out, err := exec.Command("softhsm2-util", "--init-token", "--free", "--label", "fleet", "--so-pin", "1234", "--pin", "5678").CombinedOutput(); err != nil {
+	if out, err := exec.Command("softhsm2-util", "--init-token", "--free", "--label",
+		"fleet", "--so-pin", "1234", "--pin", "5678").CombinedOutput(); err != nil {
 		t.Fatalf("softhsm2-util failed: %s", out)
 	}
 	uri := fmt.Sprintf("pkcs11:token=fleet;object=intermediate;id=%%01?module-path=%s&pin-source=%s", module, pin)

@@ -225,7 +225,8 @@ func TestLimiterForgetsSources(t *testing.T) { // R18
 
 func FuzzVerify(f *testing.F) {
 	f.Add(strings.Repeat("\n", 54), "", "")
-	f.Add("nonce", "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA", "-----BEGIN SSH SIGNATURE-----\nAAAA\n-----END SSH SIGNATURE-----\n")
+	f.Add("nonce", "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA",
+		"-----BEGIN SSH SIGNATURE-----\nAAAA\n-----END SSH SIGNATURE-----\n")
 	f.Fuzz(func(t *testing.T, nonce, key, sig string) {
 		v, _ := newVerifier()
 		if nonce == "fresh" {

@@ -89,7 +89,8 @@ func TestLifecycleIsStoppedOnlyAfterCheckThatSaysSo(t *testing.T) { // R12
 		t.Errorf("state: got %v, want wire.LifecycleRunning", got)
 	}
 	v := r.View(p, e, t0.Add(time.Hour))
-	if v.Lifecycle.State != wire.LifecycleUnknown || *v.Lifecycle.Said != wire.SaidRunning || !v.Lifecycle.Since.Equal(t0.Add(2*time.Minute)) || v.Presence != wire.Absent {
+	if v.Lifecycle.State != wire.LifecycleUnknown || *v.Lifecycle.Said != wire.SaidRunning ||
+		!v.Lifecycle.Since.Equal(t0.Add(2*time.Minute)) || v.Presence != wire.Absent {
 		t.Errorf("View: got %+v, want an unknown state for an absent machine that last reported running", v.Lifecycle)
 	}
 	stop := body(wire.SaidStopping)
@@ -122,10 +123,12 @@ func TestCheckWithoutReadinessKeepsBlockers(t *testing.T) { // R15
 	}
 	hear(t, r, d, 2, t0.Add(time.Second), body(wire.SaidRunning, wire.Blocker{Code: "disk_floor"}, wire.Blocker{Code: "clock_skew", Severity: "warn"}))
 	hear(t, r, d, 3, t0.Add(2*time.Second), wire.CheckBody{Lifecycle: wire.Lifecycle{State: wire.SaidRunning}})
-	if v := r.View(p, e, t0.Add(3*time.Second)); v.Readiness.State != wire.Blocked || len(v.Readiness.Blockers) != 2 || !v.Readiness.At.Equal(t0.Add(time.Second)) {
+	if v := r.View(p, e, t0.Add(3*time.Second)); v.Readiness.State != wire.Blocked ||
+		len(v.Readiness.Blockers) != 2 || !v.Readiness.At.Equal(t0.Add(time.Second)) {
 		t.Errorf("View: got %+v, want both blockers kept with their time", v.Readiness)
 	}
-	hear(t, r, d, 4, t0.Add(9*time.Second), body(wire.SaidRunning, wire.Blocker{Code: "clock_skew", Severity: "warn"}, wire.Blocker{Code: "memory_floor", Severity: "warn"}))
+	hear(t, r, d, 4, t0.Add(9*time.Second),
+		body(wire.SaidRunning, wire.Blocker{Code: "clock_skew", Severity: "warn"}, wire.Blocker{Code: "memory_floor", Severity: "warn"}))
 	v := r.View(p, e, t0.Add(9*time.Second))
 	if v.Readiness.State != wire.Ready || !v.Accepting {
 		t.Errorf("View: got %+v, want Readiness.State = wire.Ready and Accepting = true", v.Readiness)
@@ -160,16 +163,22 @@ func TestReportedTextIsCleaned(t *testing.T) { // R13, R18
 	r, d := newRow(t)
 	b := body(wire.SaidRunning)
 	for range 500 {
-		b.Readiness.Blockers = append(b.Readiness.Blockers, wire.Blocker{Code: "Odd Code\n", Detail: "\x1b[31m" + strings.Repeat("é", 2000), Remedy: "ask 192.0.2.9:22 now"})
+		b.Readiness.Blockers = append(b.Readiness.Blockers, wire.Blocker{
+			Code:   "Odd Code\n",
+			Detail: "\x1b[31m" + strings.Repeat("é", 2000),
+			Remedy: "ask 192.0.2.9:22 now",
+		})
 	}
 	b.Version = strings.Repeat("9", 1000)
 	b.Boot = "fe80::1%eth0"
 	hear(t, r, d, 1, t0, b)
 	if len(r.Told.Blockers) != maxBlockers || len(r.Told.Version) != maxWord || r.Told.Boot != "[address]" {
-		t.Errorf(`got %d, %d, Told.Boot %q; want len(r.Told.Blockers) = %v, len(r.Told.Version) = %v and Told.Boot = "[address]"`, len(r.Told.Blockers), len(r.Told.Version), r.Told.Boot, maxBlockers, maxWord)
+		t.Errorf(`got %d, %d, Told.Boot %q; want len(r.Told.Blockers) = %v, len(r.Told.Version) = %v and Told.Boot = "[address]"`,
+			len(r.Told.Blockers), len(r.Told.Version), r.Told.Boot, maxBlockers, maxWord)
 	}
 	x := r.Told.Blockers[0]
-	if x.Code != "odd_code_" || strings.ContainsAny(x.Detail, "\x1b\n") || len([]rune(x.Detail)) > maxText || strings.Contains(x.Remedy, "192.0.2.9") || x.Severity != wire.SeverityBlock {
+	if x.Code != "odd_code_" || strings.ContainsAny(x.Detail, "\x1b\n") || len([]rune(x.Detail)) > maxText ||
+		strings.Contains(x.Remedy, "192.0.2.9") || x.Severity != wire.SeverityBlock {
 		t.Errorf("blocker: got %+v, want a cleaned code, detail and remedy, with severity block", x)
 	}
 }

@@ -199,7 +199,8 @@ func answers(reported []string) (known []string) {
 // stopReason validates the stop reason that a machine reported. Unknown values become "signal" (R11).
 func stopReason(s string) string {
 	switch s {
-	case wire.ReasonPerson, wire.ReasonUpdate, wire.ReasonRestart, wire.ReasonHandoff, wire.ReasonSignal, wire.ReasonReboot, wire.ReasonUninstall, wire.ReasonRevoked:
+	case wire.ReasonPerson, wire.ReasonUpdate, wire.ReasonRestart, wire.ReasonHandoff,
+		wire.ReasonSignal, wire.ReasonReboot, wire.ReasonUninstall, wire.ReasonRevoked:
 		return s
 	}
 	return wire.ReasonSignal

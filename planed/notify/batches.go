@@ -47,7 +47,14 @@ func (n *Notifier) failedBatchOf(ctx context.Context, o *order.Order, now time.T
 	}
 	doc.Schema = wire.SchemaBatch
 	b := &failedBatch{Batch: doc}
-	failed, _, err := n.Store.Orders(ctx, store.OrderFilter{Batch: name.id, Submitter: name.submitter, Failed: true, OrLacksFiles: true, Limit: doc.Size, Now: now}, asOwner)
+	failed, _, err := n.Store.Orders(ctx, store.OrderFilter{
+		Batch:        name.id,
+		Submitter:    name.submitter,
+		Failed:       true,
+		OrLacksFiles: true,
+		Limit:        doc.Size,
+		Now:          now,
+	}, asOwner)
 	if err != nil {
 		return nil, err
 	}

@@ -149,7 +149,8 @@ func (n *Notifier) Run(ctx context.Context) {
 		if n.reportOutage(ctx) || !n.onDuty(ctx) {
 			continue
 		}
-		if err := errors.Join(n.reportExpiring(ctx), n.reportProblems(ctx), n.findStuck(ctx), n.reportChecks(ctx), n.reportMachines(ctx), n.reportSessions(ctx), n.reportOrders(ctx)); err != nil && ctx.Err() == nil {
+		if err := errors.Join(n.reportExpiring(ctx), n.reportProblems(ctx), n.findStuck(ctx), n.reportChecks(ctx),
+			n.reportMachines(ctx), n.reportSessions(ctx), n.reportOrders(ctx)); err != nil && ctx.Err() == nil {
 			n.Log.Error("cannot read the store for notifications", "error", err.Error())
 		}
 		n.save()

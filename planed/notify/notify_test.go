@@ -132,7 +132,8 @@ func (p *plane) FindMachines(_ context.Context, sel store.Selection, _ wire.Mach
 		}
 		warned := t&versionFailed != 0 && sel.Blocker == wire.CodeVersionFailed || t&unhealthy != 0 && sel.Blocker == wire.CodeHealthFailing ||
 			t&depotBlocked != 0 && sel.Blocker == wire.CodeDepotBlocked
-		if warned || t&absent == 0 && sel.Presence == wire.Present || t&absent != 0 && sel.Presence == wire.Absent || t&blocked != 0 && sel.Readiness == wire.Blocked || t&cloned != 0 && sel.CloneSuspected {
+		if warned || t&absent == 0 && sel.Presence == wire.Present || t&absent != 0 && sel.Presence == wire.Absent ||
+			t&blocked != 0 && sel.Readiness == wire.Blocked || t&cloned != 0 && sel.CloneSuspected {
 			found = append(found, wire.MachinePlace{ID: id})
 		}
 	}
@@ -150,7 +151,11 @@ func (p *plane) Machine(_ context.Context, id string) (*machine.Row, error) {
 	told.Facts = map[string]string{wire.FactSessionsWaiting: strconv.Itoa(p.sessions.Waiting), wire.FactSessionsUnread: strconv.Itoa(p.sessions.Unread)}
 	told.Facts[wire.FactSessionNotices] = strconv.Itoa(p.sessionNotices)
 	for _, name := range p.checks {
-		told.Blockers = append(told.Blockers, wire.Blocker{Code: wire.CodeHealthFailing, Severity: wire.SeverityWarn, Detail: "the health check " + name + " fails"})
+		told.Blockers = append(told.Blockers, wire.Blocker{
+			Code:     wire.CodeHealthFailing,
+			Severity: wire.SeverityWarn,
+			Detail:   "the health check " + name + " fails",
+		})
 	}
 	if p.reason != "" {
 		told.Said, told.Reason = wire.SaidStopping, p.reason
@@ -171,7 +176,12 @@ func (p *plane) Audit(_ context.Context, f store.AuditFilter) (a wire.Audit, _ e
 	defer p.mu.Unlock()
 	a.Head.Seq = uint64(len(p.orders))
 	for i, o := range p.orders[f.After:] {
-		a.Entries = append(a.Entries, wire.AuditEntry{Seq: f.After + uint64(i) + 1, Action: "order.end", Subject: "machine:web", Detail: map[string]string{"order": o.ID}})
+		a.Entries = append(a.Entries, wire.AuditEntry{
+			Seq:     f.After + uint64(i) + 1,
+			Action:  "order.end",
+			Subject: "machine:web",
+			Detail:  map[string]string{"order": o.ID},
+		})
 	}
 	return a, nil
 }

@@ -26,7 +26,8 @@ func TestFailureShowsStartOfStandardError(t *testing.T) {
 	t.Setenv("NOTIFY_SOCKET", "/run/notify")
 	p := script(t, `echo "$FLEET_EVENT,$FLEET_SUMMARY,$NOTIFY_SOCKET," >&2; yes | head -c 1000000 >&2; exit 3`)
 	err := p.Send(t.Context(), &wire.Notification{Event: wire.NotifyAbsent, Summary: "web is absent"})
-	if err == nil || !strings.HasPrefix(err.Error(), "exit status 3: machine.absent,web is absent,,") || len(err.Error()) > 4*maxStderr || strings.Contains(err.Error(), "\n") {
+	if err == nil || !strings.HasPrefix(err.Error(), "exit status 3: machine.absent,web is absent,,") ||
+		len(err.Error()) > 4*maxStderr || strings.Contains(err.Error(), "\n") {
 		t.Fatalf("Send: got %.200v, want one short line with the exit status and the start of stderr", err)
 	}
 }

@@ -75,8 +75,21 @@ func New(s *wire.OrderSubmission, by machine.By, owner string, now time.Time) *O
 	terms.Window.Daily = s.Window
 	terms.Basis = s.Basis
 	terms.NeedsBatches = s.InTurn || s.Repair || !s.NotBefore.IsZero() || !s.Window.IsZero()
-	return &Order{Terms: terms, Machine: s.Machine, ID: s.ID, Submitter: by.Person, Owner: owner, Content: s.Content, Replaces: s.Replaces, WorkspaceDigest: s.WorkspaceDigest,
-		Alone: s.Alone, Size: int64(len(s.Sealed)), State: wire.OrderWaiting, SubmittedAt: now.UTC(), ExpiresAt: s.ExpiresAt.UTC()}
+	return &Order{
+		Terms:           terms,
+		Machine:         s.Machine,
+		ID:              s.ID,
+		Submitter:       by.Person,
+		Owner:           owner,
+		Content:         s.Content,
+		Replaces:        s.Replaces,
+		WorkspaceDigest: s.WorkspaceDigest,
+		Alone:           s.Alone,
+		Size:            int64(len(s.Sealed)),
+		State:           wire.OrderWaiting,
+		SubmittedAt:     now.UTC(),
+		ExpiresAt:       s.ExpiresAt.UTC(),
+	}
 }
 
 // Submitted returns the audit event for a new order.
@@ -377,12 +390,37 @@ func (o *Order) StopAnswered(r wire.StopReceipt, now time.Time) []audit.Event {
 // View returns what the API shows about the order. m is the order's machine. If m is nil, the result
 // omits the reasons for waiting that depend on the machine's state.
 func (o *Order) View(m *wire.Machine, name string, now, opened time.Time) wire.OrderRecord {
-	v := wire.OrderRecord{ID: o.GivenID(), Machine: o.Machine, MachineName: name, Submitter: o.Submitter, Actor: o.Terms.Actor, State: o.StateAt(now), Silent: o.Silent(now, opened),
-		Code: o.Code, Exit: o.Exit, SubmittedAt: wire.Time{Time: o.SubmittedAt}, StartedAt: wire.TimeOf(o.StartedAt),
-		EndedAt: wire.TimeOf(o.EndedAt), ExpiresAt: wire.Time{Time: o.ExpiresAt}, SizeBytes: o.Size, Alone: o.Alone,
-		Batch: o.Terms.Batch, Retried: o.Terms.Retried, Repair: o.Terms.Repair, Relay: o.Terms.Relay, NotBefore: wire.TimeOf(o.Terms.NotBefore), Stop: o.Terms.Stop,
-		ShutdownPending: o.Terms.Return.Shutdown, Awaits: o.Awaits, Kind: o.Terms.Kind, Release: o.Terms.Release, Proof: o.Terms.Proof,
-		Warning: o.Terms.Warning, Cause: o.Terms.Cause, Window: o.Terms.Window.Daily}
+	v := wire.OrderRecord{
+		ID:              o.GivenID(),
+		Machine:         o.Machine,
+		MachineName:     name,
+		Submitter:       o.Submitter,
+		Actor:           o.Terms.Actor,
+		State:           o.StateAt(now),
+		Silent:          o.Silent(now, opened),
+		Code:            o.Code,
+		Exit:            o.Exit,
+		SubmittedAt:     wire.Time{Time: o.SubmittedAt},
+		StartedAt:       wire.TimeOf(o.StartedAt),
+		EndedAt:         wire.TimeOf(o.EndedAt),
+		ExpiresAt:       wire.Time{Time: o.ExpiresAt},
+		SizeBytes:       o.Size,
+		Alone:           o.Alone,
+		Batch:           o.Terms.Batch,
+		Retried:         o.Terms.Retried,
+		Repair:          o.Terms.Repair,
+		Relay:           o.Terms.Relay,
+		NotBefore:       wire.TimeOf(o.Terms.NotBefore),
+		Stop:            o.Terms.Stop,
+		ShutdownPending: o.Terms.Return.Shutdown,
+		Awaits:          o.Awaits,
+		Kind:            o.Terms.Kind,
+		Release:         o.Terms.Release,
+		Proof:           o.Terms.Proof,
+		Warning:         o.Terms.Warning,
+		Cause:           o.Terms.Cause,
+		Window:          o.Terms.Window.Daily,
+	}
 	if !o.Succeeded() { // an older planed takes a result and leaves the phase as it is
 		v.Phase = o.Terms.Phase
 	}

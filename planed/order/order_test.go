@@ -21,7 +21,12 @@ var (
 )
 
 func example(number uint64) *Order {
-	o := New(&wire.OrderSubmission{Machine: "m_a", ID: "o" + string(rune('0'+number)), ExpiresAt: wire.Time{Time: now.Add(time.Hour)}, Sealed: make([]byte, 100)}, mo, "ola", now)
+	o := New(&wire.OrderSubmission{
+		Machine:   "m_a",
+		ID:        "o" + string(rune('0'+number)),
+		ExpiresAt: wire.Time{Time: now.Add(time.Hour)},
+		Sealed:    make([]byte, 100),
+	}, mo, "ola", now)
 	o.Number = number
 	return o
 }
@@ -182,7 +187,15 @@ func TestNextOrder(t *testing.T) { // R38
 }
 
 func TestCheckAnnouncesOrdersThatCanStart(t *testing.T) {
-	for words, want := range map[string]bool{"plain": true, "alone": true, "back": true, "claimed": false, "claimed a,a": false, "claimed,alone": false, "claimed,plain": true} {
+	for words, want := range map[string]bool{
+		"plain":         true,
+		"alone":         true,
+		"back":          true,
+		"claimed":       false,
+		"claimed a,a":   false,
+		"claimed,alone": false,
+		"claimed,plain": true,
+	} {
 		if got := Waiting(queue(strings.Split(words, ",")...)); got != want {
 			t.Errorf("%s: Waiting: got %v, want %v", words, got, want)
 		}

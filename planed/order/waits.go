@@ -218,7 +218,8 @@ func (o *Order) Stuck(m *wire.Machine, now time.Time) bool {
 	if o.State == wire.OrderRunning {
 		return true
 	}
-	planned := []string{wire.OrderWaitsCheck, wire.OrderWaitsCanary, wire.OrderWaitsPlace, wire.OrderWaitsSilent, wire.OrderWaitsRelease, wire.OrderWaitsSequence,
+	planned := []string{wire.OrderWaitsCheck, wire.OrderWaitsCanary, wire.OrderWaitsPlace,
+		wire.OrderWaitsSilent, wire.OrderWaitsRelease, wire.OrderWaitsSequence,
 		wire.OrderWaitsHealth, wire.OrderOutdated, wire.OrderWaitsRollback}
 	return !slices.ContainsFunc(o.waitsFor(m, now), func(code string) bool { return slices.Contains(planned, code) })
 }

@@ -44,7 +44,8 @@ func OpenBoard(ctx context.Context, st store.Replicas, dir string) (*Board, erro
 	path, fresh := filepath.Join(dir, datadir.FileReplicaKey), secret.New("fr_").Reveal()
 	refuse := func(err error) error {
 		return fault.New(fault.Refused, "replica_key", "cannot join the replicas of this database: %w", err).
-			WithHint("check that --postgres-dsn-file points to this plane's database; then copy %s from another replica to %s, with mode 0600", datadir.FileReplicaKey, path)
+			WithHint("check that --postgres-dsn-file points to this plane's database; then copy %s from another replica to %s, with mode 0600",
+				datadir.FileReplicaKey, path)
 	}
 	text, err := durable.ReadSecret(path, 1<<10)
 	if errors.Is(err, fs.ErrNotExist) && len(founded) == 0 {

@@ -51,7 +51,13 @@ var local = machine.By{Actor: "local:test", Owner: true}
 
 // addUser adds a user whose key has the user's name as its fingerprint.
 func addUser(t *testing.T, st store.Store, name string) {
-	_, err := st.ChangePerson(t.Context(), store.PersonChange{By: local, At: time.Now(), Name: name, Role: wire.RoleOwner, Access: []store.AccessKey{{Fingerprint: name, Key: name}}})
+	_, err := st.ChangePerson(t.Context(), store.PersonChange{
+		By:     local,
+		At:     time.Now(),
+		Name:   name,
+		Role:   wire.RoleOwner,
+		Access: []store.AccessKey{{Fingerprint: name, Key: name}},
+	})
 	must(t, err)
 }
 

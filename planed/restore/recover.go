@@ -86,7 +86,8 @@ func replayRest(ctx context.Context, st store.Store, from Recovery, timeline sto
 	done := slices.IndexFunc(lost, func(e wire.AuditEntry) bool { return audit.Head(e) == timeline.Replayed }) + 1
 	last := lost[len(lost)-1]
 	if last.Seq <= timeline.Replayed.Seq {
-		return nil, fault.New(fault.Refused, wire.CodeConflict, "the plane has no unresolved rollback, and has already replayed up to entry %d", timeline.Replayed.Seq)
+		return nil, fault.New(fault.Refused, wire.CodeConflict,
+			"the plane has no unresolved rollback, and has already replayed up to entry %d", timeline.Replayed.Seq)
 	}
 	report := &Report{Schema: Schema, LostEntry: last.Seq, ReplayOnly: true}
 	return report, replayInPlace(ctx, st, lost, done, report, now)

@@ -77,7 +77,15 @@ type replay struct {
 
 // newReplay returns a replay that fills in r.Replayed.
 func newReplay(st target, r *Report) *replay {
-	r.Replayed = &Replayed{Deleted: []string{}, Locked: []string{}, Removed: []string{}, Keys: []string{}, Tokens: []string{}, Lost: []Lost{}, NotApplied: []NotApplied{}}
+	r.Replayed = &Replayed{
+		Deleted:    []string{},
+		Locked:     []string{},
+		Removed:    []string{},
+		Keys:       []string{},
+		Tokens:     []string{},
+		Lost:       []Lost{},
+		NotApplied: []NotApplied{},
+	}
 	return &replay{st: st, out: r.Replayed, machines: map[string]*fate{}, materials: map[string]*rotation.State{}, removed: map[string]bool{}}
 }
 

@@ -340,5 +340,6 @@ func (o Options) place(ctx context.Context, tmp string, r *Report) error {
 }
 
 func formerExists(former string) error {
-	return fault.New(fault.Refused, wire.CodeConflict, "%s already exists, from an earlier restore", former).WithHint("move it elsewhere and try again; nothing was changed")
+	return fault.New(fault.Refused, wire.CodeConflict, "%s already exists, from an earlier restore", former).
+		WithHint("move it elsewhere and try again; nothing was changed")
 }

@@ -39,7 +39,8 @@ func (o Options) checkRoot(ctx context.Context, st store.Backup, r *Report) erro
 	switch {
 	case then.Pin == here.Pin:
 	case !then.PlaneCreated.IsZero() && then.PlaneCreated.Sub(here.PlaneCreated).Abs() > time.Millisecond:
-		refusal = fault.New(fault.Refused, "other_root", "backup %s belongs to another plane: its machines do not trust the root certificate in %s", o.Backup, o.Dir)
+		refusal = fault.New(fault.Refused, "other_root",
+			"backup %s belongs to another plane: its machines do not trust the root certificate in %s", o.Backup, o.Dir)
 	case !here.ValidFrom.IsZero() && here.ValidFrom.Before(then.ValidFrom):
 		refusal = fault.New(fault.Refused, "other_root", "the root certificate in %s is outdated: the backup requires root %s", o.Dir, then.Pin)
 	}

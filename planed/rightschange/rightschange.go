@@ -63,7 +63,8 @@ type YoungError struct {
 }
 
 func (e *YoungError) Error() string {
-	return "the key " + e.Key + " was added less than an hour ago; it can log in, but it cannot sign changes until " + e.From.UTC().Format(time.DateTime) + " UTC" // the plane does not know the reader's zone
+	return "the key " + e.Key + " was added less than an hour ago; it can log in, but it cannot sign changes until " +
+		e.From.UTC().Format(time.DateTime) + " UTC" // the plane does not know the reader's zone
 }
 
 // Proof describes how a request was signed. The zero value stands for an unsigned request.

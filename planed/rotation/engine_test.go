@@ -111,7 +111,15 @@ func (h *held) Only(v int64) bool { return len(h.all) == 1 && h.all[0].Version =
 
 func replica(t *testing.T, st *shared, id string, h *held, now *time.Time) *Engine {
 	t.Helper()
-	e := &Engine{Kind: wire.MaterialGate, Store: st, Material: h, Replica: id, Flat: func() time.Duration { return flat }, Log: hclog.NewNullLogger(), Now: func() time.Time { return *now }}
+	e := &Engine{
+		Kind:     wire.MaterialGate,
+		Store:    st,
+		Material: h,
+		Replica:  id,
+		Flat:     func() time.Duration { return flat },
+		Log:      hclog.NewNullLogger(),
+		Now:      func() time.Time { return *now },
+	}
 	e.Init()
 	if err := e.Reload(t.Context()); err != nil {
 		t.Fatal(err)

@@ -80,7 +80,8 @@ func TestAcceptedVersionsInEachStep(t *testing.T) { // R26
 		if s.Accepts(1, one.Digest) != test.one || s.Accepts(2, two.Digest) != test.two {
 			t.Errorf("%s, back %v: accepts 1: %v, 2: %v", test.step, test.back, s.Accepts(1, one.Digest), s.Accepts(2, two.Digest))
 		}
-		if s.Accepts(1, two.Digest) || s.Accepts(2, one.Digest) || s.Accepts(3, three.Digest) || s.Accepts(0, secret.Digest{}) || s.Accepts(1, secret.Digest{}) {
+		if s.Accepts(1, two.Digest) || s.Accepts(2, one.Digest) || s.Accepts(3, three.Digest) ||
+			s.Accepts(0, secret.Digest{}) || s.Accepts(1, secret.Digest{}) {
 			t.Errorf("%s: accepts what it must not", test.step)
 		}
 		if s.Target() != test.target || s.Retiring() != test.retiring {
@@ -187,7 +188,8 @@ func TestDrillGoesBack(t *testing.T) { // R26
 	if s.Run.Back {
 		t.Fatal("too early")
 	}
-	if ev, ok := s.Advance(Facts{Behind: 2, Missed: []string{"m_a", "m_b"}}, t0.Add(time.Hour)); !ok || !s.Run.Back || len(s.Run.Missed) != 2 || s.Target() != 1 || ev[0].Detail["missed"] != "2" {
+	if ev, ok := s.Advance(Facts{Behind: 2, Missed: []string{"m_a", "m_b"}}, t0.Add(time.Hour)); !ok ||
+		!s.Run.Back || len(s.Run.Missed) != 2 || s.Target() != 1 || ev[0].Detail["missed"] != "2" {
 		t.Fatalf("Advance: got %+v, want a rollback to version 1 with 2 callers missed", s.Run)
 	}
 	if !s.Moved(0) || !s.Moved(1) || s.Moved(2) {

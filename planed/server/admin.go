@@ -129,7 +129,8 @@ func exportAudit(ctx context.Context, st store.Auditor, w io.Writer) error {
 // yet.
 func (s *Server) PruneAudit(ctx context.Context, first uint64, through wire.AuditHead) (admin.Pruned, error) {
 	if s.sink != nil && s.sink.Copied() < through.Seq {
-		return admin.Pruned{}, fault.New(fault.Refused, wire.CodeConflict, "cannot remove these entries: the audit sink has copied only the entries up to %d", s.sink.Copied()).
+		return admin.Pruned{}, fault.New(fault.Refused, wire.CodeConflict,
+			"cannot remove these entries: the audit sink has copied only the entries up to %d", s.sink.Copied()).
 			WithHint("run planed status to see the sink's error, or use --before %d", s.sink.Copied()+1)
 	}
 	if err := s.uncopied(through.Seq); err != nil {

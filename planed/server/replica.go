@@ -170,7 +170,8 @@ func (s *Server) uncopied(seq uint64) error {
 	}
 	for _, r := range s.replica.Replicas() {
 		if r.AuditCopied != nil && *r.AuditCopied < seq {
-			return fault.New(fault.Refused, wire.CodeConflict, "cannot remove these entries: the audit sink of the replica %s has copied only the entries up to %d", r.Name, *r.AuditCopied).
+			return fault.New(fault.Refused, wire.CodeConflict,
+				"cannot remove these entries: the audit sink of the replica %s has copied only the entries up to %d", r.Name, *r.AuditCopied).
 				WithHint("run planed status to see the state of that replica, or use --before %d", *r.AuditCopied+1)
 		}
 	}

@@ -187,10 +187,20 @@ func Start(o *Options) (_ *Server, err error) {
 		Gate: s.gate, Place: s.place, Trust: s.trust, Member: member,
 		Store: s.store, URL: o.Plane.URL, Policy: o.Policy, Version: o.Version, Log: o.Log, Now: time.Now, RequireTouch: o.RequireTouch,
 		Certificates: s.authority, MTLSURL: o.MTLSURL, CertificateLife: o.CertificateLife,
-		Pages: web.New(web.Config{Store: s.store, Policy: o.Policy, URL: o.Plane.URL, URLs: s.pageOrigins, Now: time.Now, Log: o.Log, RequireTouch: o.RequireTouch,
-			Key: formKey, Ready: ready, Expiry: s.expiry,
-			Server:   func(ctx context.Context, by machine.By) (wire.Overview, error) { return s.api.ServerOverview(ctx, by) },
-			Deciding: func(session secret.Digest, who store.Principal) time.Duration { return s.api.Admitting(session, who) }}).Handlers(),
+		Pages: web.New(web.Config{
+			Store:        s.store,
+			Policy:       o.Policy,
+			URL:          o.Plane.URL,
+			URLs:         s.pageOrigins,
+			Now:          time.Now,
+			Log:          o.Log,
+			RequireTouch: o.RequireTouch,
+			Key:          formKey,
+			Ready:        ready,
+			Expiry:       s.expiry,
+			Server:       func(ctx context.Context, by machine.By) (wire.Overview, error) { return s.api.ServerOverview(ctx, by) },
+			Deciding:     func(session secret.Digest, who store.Principal) time.Duration { return s.api.Admitting(session, who) },
+		}).Handlers(),
 		PagesURL:     o.PagesURL,
 		Restored:     restoremark.Open(o.Dir),
 		Rollback:     s.watch,
@@ -226,7 +236,8 @@ func listenTCP(addr, flag string) (net.Listener, error) {
 	}
 	err = fmt.Errorf("cannot listen: %w", err)
 	if errors.Is(err, syscall.EADDRINUSE) {
-		return nil, fault.New(fault.Failure, "address_in_use", "%w", err).WithHint("another program is using this address; choose a different one with %s ADDRESS:PORT", flag)
+		return nil, fault.New(fault.Failure, "address_in_use", "%w", err).
+			WithHint("another program is using this address; choose a different one with %s ADDRESS:PORT", flag)
 	}
 	return nil, err
 }
@@ -253,7 +264,13 @@ func (s *Server) listen(mtls net.Listener) error {
 	}
 	// Open the metrics listener first, so that it is ready as soon as the main port accepts connections.
 	if o.MetricsListen != "" {
-		s.metrics = &http.Server{Handler: s.api.MetricsHandler(), ErrorLog: errorLog, MaxHeaderBytes: maxHeaders, ConnState: s.guard.changed, Protocols: http1()}
+		s.metrics = &http.Server{
+			Handler:        s.api.MetricsHandler(),
+			ErrorLog:       errorLog,
+			MaxHeaderBytes: maxHeaders,
+			ConnState:      s.guard.changed,
+			Protocols:      http1(),
+		}
 		if o.MetricsRemote {
 			s.metrics.Handler = s.api.MetricsWithoutProfiles()
 		}
@@ -348,7 +365,8 @@ func (s *Server) Run(ctx context.Context, hup <-chan os.Signal) error {
 	if s.mtls != nil {
 		o.Log.Info("serving mutual TLS", "url", o.MTLSURL, "life", o.CertificateLife.String())
 		if wire.HostOf(o.MTLSURL) != wire.HostOf(o.Plane.URL) {
-			o.Log.Warn("--mtls-url uses one of the plane's former host names; machines that do not know this name will use the plane's current host name with the port of --mtls-url", "url", o.MTLSURL, "plane", o.Plane.URL)
+			o.Log.Warn("--mtls-url uses one of the plane's former host names; machines that do not know this name will use the plane's current host name with the port of --mtls-url",
+				"url", o.MTLSURL, "plane", o.Plane.URL)
 		}
 	}
 	o.Log.Info("serving", "url", o.Plane.URL, "version", o.Version, "machines", s.store.CountMachines())

@@ -37,7 +37,8 @@ func (s *Server) openSink() error {
 		return err
 	}
 	if len(next.Entries) == 1 && next.Entries[0].Seq > last.Seq+1 {
-		return fault.New(fault.Refused, "audit_truncated", "audit entries %d to %d were removed before they were copied to %s", last.Seq+1, next.Entries[0].Seq-1, path).
+		return fault.New(fault.Refused, "audit_truncated",
+			"audit entries %d to %d were removed before they were copied to %s", last.Seq+1, next.Entries[0].Seq-1, path).
 			WithHint("append the missing entries to %[1]s from a file that planed audit export wrote earlier, or move %[1]s away so that planed starts a new copy", path)
 	}
 	contained, err := rollback.Contains(ctx, s.store, audit.Head(last))

@@ -60,7 +60,8 @@ func (s *Server) patiently(ctx context.Context, step func(context.Context) error
 func Await(ctx context.Context, o *Options) (*Server, error) {
 	for last := ""; ; {
 		s, err := Start(o)
-		if dsnFile, _ := datadir.DSNFile(o.Dir); dsnFile == "" || (!errors.Is(err, store.ErrStorage) && !errors.Is(err, store.ErrBusy) && !errors.Is(err, store.ErrChanged)) {
+		if dsnFile, _ := datadir.DSNFile(o.Dir); dsnFile == "" ||
+			(!errors.Is(err, store.ErrStorage) && !errors.Is(err, store.ErrBusy) && !errors.Is(err, store.ErrChanged)) {
 			return s, err
 		}
 		if err.Error() != last {

@@ -94,7 +94,8 @@ func (s *server) startDepot(ctx context.Context) error {
 		s.Say("depot", "moved from %s; its users must run: fleet depot use %s --pin %s", s.was.depot, s.want.depot, s.depotPin)
 	}
 	if former != "" {
-		s.Say("depot", "also listens on %s for earlier orders and invitations; to stop that, remove %s from %s and restart depotd", former, formerListen, depotSettings)
+		s.Say("depot", "also listens on %s for earlier orders and invitations; to stop that, remove %s from %s and restart depotd",
+			former, formerListen, depotSettings)
 	}
 	return nil
 }

@@ -59,7 +59,8 @@ func (s *server) checkInviteFile(context.Context) error {
 // invite writes the invitation, and returns false if none is needed.
 func (s *server) invite(ctx context.Context) (bool, error) {
 	if isRestored() {
-		s.Say("invitation", "the server is waiting for fleet login --invite-file with the invitation from the restore; if that invitation is lost, repeat the restore")
+		s.Say("invitation",
+			"the server is waiting for fleet login --invite-file with the invitation from the restore; if that invitation is lost, repeat the restore")
 		return false, nil
 	}
 	used, err := hasPeople(ctx)

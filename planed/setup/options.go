@@ -100,7 +100,8 @@ func (o planeOptions) ofRoot() planeOptions {
 
 // files returns the paths of the files that the options name, and that the plane needs for its start.
 func (o planeOptions) files() (paths []string) {
-	for _, name := range []string{"config", "notify", "tls-cert", "tls-key", "pages-tls-cert", "pages-tls-key", "gate-token-file", "gate-token-secondary-file"} {
+	for _, name := range []string{"config", "notify", "tls-cert", "tls-key",
+		"pages-tls-cert", "pages-tls-key", "gate-token-file", "gate-token-secondary-file"} {
 		path := o.get(name)
 		switch {
 		case path == "":

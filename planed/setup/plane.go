@@ -86,7 +86,8 @@ func (s *server) planeAccount(ctx context.Context) (*syscall.Credential, error) 
 		return nil, err
 	}
 	if name == "fleet" && account.HomeDir != PlaneDir && s.was.plane == "" {
-		return nil, fault.New(fault.Refused, wire.CodeConflict, "cannot give the fleet account access to the plane's keys: the account is used for something else").
+		return nil, fault.New(fault.Refused, wire.CodeConflict,
+			"cannot give the fleet account access to the plane's keys: the account is used for something else").
 			WithHint("set another User= with systemctl edit planed, and run planed setup again")
 	}
 	uid, uidErr := strconv.ParseUint(account.Uid, 10, 32)

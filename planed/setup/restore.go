@@ -114,7 +114,8 @@ func (r *restoration) open(ctx context.Context) (err error) {
 	verifying := r.key
 	verifying.Pin = cmp.Or(r.Pin, r.key.Pin)
 	if verifying.Pin == "" {
-		return fault.Usagef("%s is missing the line with the plane's pin", r.RecoveryKey).WithHint("pass the pin with --ca-pin; you can find it in the original fleet.invite")
+		return fault.Usagef("%s is missing the line with the plane's pin", r.RecoveryKey).
+			WithHint("pass the pin with --ca-pin; you can find it in the original fleet.invite")
 	}
 	if r.file, err = os.Open(r.File); err != nil {
 		return fmt.Errorf("cannot read the backup: %w", err)
@@ -208,8 +209,9 @@ func (r *restoration) checkStoreOption(ctx context.Context) error {
 		return err
 	}
 	return fault.New(fault.Refused, wire.CodeConflict, "the data is restored to a file, but the plane's options still name the database in %s", file).
-		WithHint("remove --postgres-dsn-file from the options, or move the store to an empty database with: sudo planed migrate --from %s --postgres-dsn-file %s\n"+
-			"then start the server with: sudo planed setup", PlaneDir, command.Quote(file))
+		WithHint(
+			"remove --postgres-dsn-file from the options, or move the store to an empty database with: sudo planed migrate --from %s --postgres-dsn-file %s\n"+
+				"then start the server with: sudo planed setup", PlaneDir, command.Quote(file))
 }
 
 func (s *server) checkNoRestore(context.Context) error {

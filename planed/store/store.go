@@ -72,7 +72,8 @@ type NewerError struct {
 }
 
 func (e *NewerError) Error() string {
-	return fmt.Sprintf("%s was written by a newer planed: it has format %d, this planed supports formats up to %d; run the newer planed, or restore a backup made before the upgrade", e.Path, e.Has, e.Max)
+	return fmt.Sprintf("%s was written by a newer planed: it has format %d, this planed supports formats up to %d; run the newer planed, or restore a backup made before the upgrade",
+		e.Path, e.Has, e.Max)
 }
 
 // LimitError means that a machine exceeded its rate limit (see machine.Meter). The request changed nothing.

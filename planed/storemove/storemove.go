@@ -168,7 +168,8 @@ func (m *move) toPostgres(ctx context.Context) error {
 	case state == postgres.Empty && used != "":
 		return moved
 	case state != postgres.Empty && state != postgres.Arriving:
-		return refuse("the database is not empty: it already holds this plane's data, or an outdated copy of it").WithHint("create a new database; planed never overwrites one")
+		return refuse("the database is not empty: it already holds this plane's data, or an outdated copy of it").
+			WithHint("create a new database; planed never overwrites one")
 	}
 	if err := m.Pause(ctx); err != nil {
 		return err
@@ -213,7 +214,8 @@ func (m *move) toFile(ctx context.Context) error {
 	// Accept only the connection string that the plane uses. Another one could name an outdated copy of the database,
 	// which could bring deleted machines back.
 	if same, err := m.sameDSN(used); !same {
-		return cmp.Or[error](err, refuse("the connection string in --postgres-dsn-file is not the one that the plane uses").WithHint("use --postgres-dsn-file %s", command.Quote(used)))
+		return cmp.Or[error](err, refuse("the connection string in --postgres-dsn-file is not the one that the plane uses").
+			WithHint("use --postgres-dsn-file %s", command.Quote(used)))
 	}
 	if err := m.Pause(ctx); err != nil {
 		return err

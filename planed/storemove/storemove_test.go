@@ -58,7 +58,12 @@ func newPlane(t testing.TB, machines int) Options {
 	var rows []*machine.Row
 	var events []audit.Event
 	for range machines {
-		r, ev := machine.New(wire.NewMachineID(), machine.Admission{By: by, Installation: secret.New("").Digest(), Credential: key, Labels: map[string]string{"a": "b"}}, now)
+		r, ev := machine.New(wire.NewMachineID(), machine.Admission{
+			By:           by,
+			Installation: secret.New("").Digest(),
+			Credential:   key,
+			Labels:       map[string]string{"a": "b"},
+		}, now)
 		rows, events = append(rows, r), append(events, ev...)
 	}
 	for part := range slices.Chunk(rows, 5000) {
@@ -77,7 +82,12 @@ func newPlane(t testing.TB, machines int) Options {
 		Request: now, Content: func() ([]byte, bool, error) { return []byte("log"), false, nil }})
 	must(t, err)
 	for _, name := range []string{"a", "b"} {
-		_, _, err = s.SubmitOrder(ctx, &wire.OrderSubmission{Machine: id, ID: name, Sealed: []byte("text"), ExpiresAt: wire.Time{Time: now.Add(time.Hour)}}, by, now)
+		_, _, err = s.SubmitOrder(ctx, &wire.OrderSubmission{
+			Machine:   id,
+			ID:        name,
+			Sealed:    []byte("text"),
+			ExpiresAt: wire.Time{Time: now.Add(time.Hour)},
+		}, by, now)
 		must(t, err)
 	}
 	paced := wire.OrderSubmission{Machine: id, ID: "c", Sealed: []byte("text"), ExpiresAt: wire.Time{Time: now.Add(time.Hour)}}

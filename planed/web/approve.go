@@ -36,7 +36,8 @@ func (p *Pages) refused(w http.ResponseWriter, v visitor, err error) {
 		w.Header().Set("Retry-After", strconv.Itoa(60*minutes))
 		out.Message = "Too many wrong codes. Try again in " + strconv.Itoa(minutes) + " min."
 	case errors.As(err, &living):
-		status, out.Message = http.StatusConflict, "This installation is already admitted as "+living.Machine+", and its credential works. If the machine lost that credential, delete the machine first: fleet delete "+living.Machine
+		status, out.Message = http.StatusConflict, "This installation is already admitted as "+living.Machine+
+			", and its credential works. If the machine lost that credential, delete the machine first: fleet delete "+living.Machine
 	case errors.Is(err, store.ErrSessionEnded):
 		p.signedOut(w, http.StatusUnauthorized)
 		return
@@ -61,8 +62,18 @@ func (p *Pages) review(w http.ResponseWriter, r *http.Request, v visitor, wrong 
 		return
 	}
 	left := int((req.ExpiresAt.Sub(p.Now()) + time.Minute - 1) / time.Minute)
-	status, out := http.StatusOK, page{Title: "Is this your machine?", Person: v.Person, Token: p.formToken(v), Form: "review", Code: wire.ShowCode(normal), Report: req.Report,
-		Expires: strconv.Itoa(left), Touch: p.RequireTouch, Name: r.PostFormValue("name"), Labels: r.PostFormValue("labels")}
+	status, out := http.StatusOK, page{
+		Title:   "Is this your machine?",
+		Person:  v.Person,
+		Token:   p.formToken(v),
+		Form:    "review",
+		Code:    wire.ShowCode(normal),
+		Report:  req.Report,
+		Expires: strconv.Itoa(left),
+		Touch:   p.RequireTouch,
+		Name:    r.PostFormValue("name"),
+		Labels:  r.PostFormValue("labels"),
+	}
 	if wrong != nil {
 		status, out.Bad, out.Message = http.StatusBadRequest, true, "The machine is not approved yet: "+wrong.Error()+"."
 	}
@@ -73,10 +84,23 @@ func (p *Pages) review(w http.ResponseWriter, r *http.Request, v visitor, wrong 
 func (p *Pages) decide(w http.ResponseWriter, r *http.Request, v visitor) {
 	d, normal, _ := enroll.Digest(r.PostFormValue("code"))
 	dec := store.Decision{By: v.by(), At: p.Now(), Code: d, Approve: r.PostFormValue("decision") == "approve"}
-	done := page{Title: "Denied", Person: v.Person, Token: p.formToken(v), Form: "code", Message: "The machine was denied. It is told only that its request was denied or has expired."}
+	done := page{
+		Title:   "Denied",
+		Person:  v.Person,
+		Token:   p.formToken(v),
+		Form:    "code",
+		Message: "The machine was denied. It is told only that its request was denied or has expired.",
+	}
 	switch {
 	case !dec.Approve && r.PostFormValue("decision") != "deny":
-		p.show(w, http.StatusBadRequest, page{Title: "Approve a machine", Person: v.Person, Token: p.formToken(v), Form: "code", Bad: true, Message: "Choose approve or deny."})
+		p.show(w, http.StatusBadRequest, page{
+			Title:   "Approve a machine",
+			Person:  v.Person,
+			Token:   p.formToken(v),
+			Form:    "code",
+			Bad:     true,
+			Message: "Choose approve or deny.",
+		})
 		return
 	case dec.Approve && p.RequireTouch:
 		p.show(w, http.StatusForbidden, page{Title: "Approve a machine", Person: v.Person, Token: p.formToken(v), Form: "code", Bad: true,
@@ -109,7 +133,8 @@ func (p *Pages) decide(w http.ResponseWriter, r *http.Request, v visitor) {
 			done.Message += " Before you send its first order, run the fleet host audience command that the machine prints. It accepts orders only from the signers in its bundle."
 		}
 		if p.nameIsTaken(r, did.Row) {
-			done.Message += " Another machine also has the name " + did.Row.Name + ". Delete that machine, or rename the new one: fleet rename " + did.Row.ID + " NAME"
+			done.Message += " Another machine also has the name " + did.Row.Name +
+				". Delete that machine, or rename the new one: fleet rename " + did.Row.ID + " NAME"
 		}
 	}
 	p.show(w, http.StatusOK, done)

@@ -22,7 +22,12 @@ func (s *site) rollout(names ...string) {
 	batch := &wire.BatchSubmission{ID: "release-42", Size: len(places), Pacing: wire.Pacing{Canary: 2, Parallel: 1, MaxFailed: 3}}
 	for _, m := range places {
 		ids[m.Name] = m.ID
-		batch.Orders = append(batch.Orders, wire.OrderSubmission{Machine: m.ID, ID: batch.ID, ExpiresAt: wire.Time{Time: now.Add(time.Hour)}, Sealed: []byte("text")})
+		batch.Orders = append(batch.Orders, wire.OrderSubmission{
+			Machine:   m.ID,
+			ID:        batch.ID,
+			ExpiresAt: wire.Time{Time: now.Add(time.Hour)},
+			Sealed:    []byte("text"),
+		})
 	}
 	_, err = s.store.SubmitBatch(ctx, batch, s.by["dana"], now)
 	must(s.t, err)
@@ -48,7 +53,8 @@ func TestPagesShowProgressOfBatch(t *testing.T) {
 	const progress = "2 succeeded, 1 failed , 1 running, 3 waiting" // the end of a tag leaves a space
 	b.do("GET", "/batches", nil).shows(t, http.StatusOK, "and 4 more active "+progress)
 	b.do("GET", "/batches/dana/release-42", nil).shows(t, http.StatusOK, progress, "2 canaries, 1 at a time, stops after 3 failures",
-		"kiosk-1 done exit code 143 in the script phase, undone", "kiosk-3 running (soak)", "kiosk-2 waiting (absent", "db-1 waiting (disk_floor", "laptop waiting (batch_parallel)")
+		"kiosk-1 done exit code 143 in the script phase, undone",
+		"kiosk-3 running (soak)", "kiosk-2 waiting (absent", "db-1 waiting (disk_floor", "laptop waiting (batch_parallel)")
 	b.do("GET", "/batches/dana/other", nil).shows(t, http.StatusNotFound, "no such batch")
 	b.do("GET", "/batches/dana/%3Cb%3E", nil).shows(t, http.StatusBadRequest, "valid batch")
 }
@@ -89,7 +95,12 @@ func TestOverviewNamesMachinesWithStuckOrders(t *testing.T) {
 	s := newSite(t)
 	full := s.running("db-1", "prod", wire.Blocker{Code: "disk_floor", Severity: wire.SeverityBlock})
 	now := s.clock.Now()
-	_, _, err := s.store.SubmitOrder(t.Context(), &wire.OrderSubmission{Machine: full, ID: "a", ExpiresAt: wire.Time{Time: now.Add(time.Hour)}, Sealed: []byte("text")},
+	_, _, err := s.store.SubmitOrder(t.Context(), &wire.OrderSubmission{
+		Machine:   full,
+		ID:        "a",
+		ExpiresAt: wire.Time{Time: now.Add(time.Hour)},
+		Sealed:    []byte("text"),
+	},
 		s.by["dana"], now.Add(-wire.StuckAfter))
 	must(t, err)
 	s.signedIn("dana").do("GET", "/", nil).shows(t, http.StatusOK, "Stuck orders db-1")

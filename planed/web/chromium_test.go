@@ -35,7 +35,8 @@ func ranInOwnNetwork(t *testing.T) bool {
 	if missing != nil || os.Getenv(inside) != "" || exec.Command("unshare", append(own, "true")...).Run() != nil {
 		return false
 	}
-	cmd := exec.CommandContext(t.Context(), "unshare", append(own, os.Args[0], "-test.run=^"+t.Name()+"$", "-test.v", "-test.timeout=10m", "-pictures="+*pictures)...)
+	cmd := exec.CommandContext(t.Context(), "unshare",
+		append(own, os.Args[0], "-test.run=^"+t.Name()+"$", "-test.v", "-test.timeout=10m", "-pictures="+*pictures)...)
 	cmd.Env = append(os.Environ(), inside+"=1")
 	if out, err := cmd.CombinedOutput(); err != nil || !strings.Contains(string(out), "--- PASS: "+t.Name()) {
 		t.Errorf("test in its own network: got error %v, output %s; want a pass", err, out)
@@ -78,7 +79,9 @@ func (b tab) reach(name, text string, steps ...chromedp.Action[chromedp.Void]) {
 		scheme, accent string
 	}{{400, "dark", "#7db4ff"}, {940, "light", "#0b63ce"}} {
 		must(b.t, chromedp.Do(b.ctx, chromedp.EmulateViewport(screen.width, 560)))
-		_, err := chromedp.Call(b.ctx, emulation.SetEmulatedMedia, emulation.SetEmulatedMediaParams{Features: []*emulation.MediaFeature{{Name: "prefers-color-scheme", Value: screen.scheme}}})
+		_, err := chromedp.Call(b.ctx, emulation.SetEmulatedMedia, emulation.SetEmulatedMediaParams{
+			Features: []*emulation.MediaFeature{{Name: "prefers-color-scheme", Value: screen.scheme}},
+		})
 		must(b.t, err)
 		got, err := chromedp.Run(b.ctx, chromedp.Evaluate[string](
 			`[...document.querySelectorAll("html, .wide")].some(e => e.scrollWidth > e.clientWidth) ? "too wide" : getComputedStyle(document.body).getPropertyValue("--accent")`))

@@ -138,7 +138,10 @@ func (p *Pages) machines(r *http.Request, _ visitor) (_ any, err error) {
 func (p *Pages) machine(r *http.Request, _ visitor) (any, error) {
 	row, err := p.Store.Machine(r.Context(), r.PathValue("id"))
 	if gone, ok := errors.AsType[*store.GoneError](err); ok {
-		return nil, &refusal{http.StatusGone, fmt.Sprintf("This machine was deleted by %s at %s UTC.", gone.Deleted.By, gone.Deleted.At.UTC().Format(time.DateTime))}
+		return nil, &refusal{
+			http.StatusGone,
+			fmt.Sprintf("This machine was deleted by %s at %s UTC.", gone.Deleted.By, gone.Deleted.At.UTC().Format(time.DateTime)),
+		}
 	}
 	if errors.Is(err, store.ErrNotFound) {
 		return nil, &refusal{http.StatusNotFound, "No machine has this ID."}

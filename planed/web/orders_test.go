@@ -17,16 +17,27 @@ func TestPageListsOnlyOrdersThatPersonMaySee(t *testing.T) { // R39
 	s.addMember("eve")
 	ids := map[string]string{}
 	for _, name := range []string{"laptop", "server"} {
-		m, err := s.store.Admit(t.Context(), machine.Admission{By: s.by["dana"], Installation: secret.New("").Digest(), Credential: secret.New("fm_").Digest(), Name: name}, s.clock.Now())
+		m, err := s.store.Admit(t.Context(), machine.Admission{
+			By:           s.by["dana"],
+			Installation: secret.New("").Digest(),
+			Credential:   secret.New("fm_").Digest(),
+			Name:         name,
+		}, s.clock.Now())
 		must(t, err)
 		ids[name] = m.Row.ID
 		for _, by := range []string{"dana", "eve"} {
-			sub := &wire.OrderSubmission{Machine: m.Row.ID, ID: name + "-of-" + by, ExpiresAt: wire.Time{Time: s.clock.Now().Add(time.Hour)}, Sealed: []byte("text")}
+			sub := &wire.OrderSubmission{
+				Machine:   m.Row.ID,
+				ID:        name + "-of-" + by,
+				ExpiresAt: wire.Time{Time: s.clock.Now().Add(time.Hour)},
+				Sealed:    []byte("text"),
+			}
 			_, _, err := s.store.SubmitOrder(t.Context(), sub, s.by[by], s.clock.Now())
 			must(t, err)
 		}
 	}
-	if a := s.browser().do("GET", "/orders", nil); a.StatusCode != http.StatusOK || !strings.Contains(a.body, "fleet web") || strings.Contains(a.body, "laptop") {
+	if a := s.browser().do("GET", "/orders", nil); a.StatusCode != http.StatusOK ||
+		!strings.Contains(a.body, "fleet web") || strings.Contains(a.body, "laptop") {
 		t.Errorf(`GET /orders: got status %v, a.body %q; want status 200, a.body containing "fleet web" and a.body without "laptop"`, a.StatusCode, a.body)
 	}
 	dana, eve := s.browser(), s.browser()
@@ -60,8 +71,22 @@ func TestPageListsOnlyOrdersThatPersonMaySee(t *testing.T) { // R39
 func (s *site) addMember(name string) {
 	t := s.t
 	inv, sess := secret.New("fi_"), secret.New("fs_")
-	must(t, s.store.Invite(t.Context(), store.Invitation{Actor: "local:init", Digest: inv.Digest(), Person: name, Role: wire.RoleMember, At: s.clock.Now(), ExpiresAt: s.clock.Now().Add(time.Hour)}))
-	_, err := s.store.Login(t.Context(), store.Login{Fingerprint: "SHA256:" + name, Key: "k", Invitation: inv.Digest(), Session: sess.Digest(), At: s.clock.Now(), ExpiresAt: s.clock.Now().Add(time.Hour)})
+	must(t, s.store.Invite(t.Context(), store.Invitation{
+		Actor:     "local:init",
+		Digest:    inv.Digest(),
+		Person:    name,
+		Role:      wire.RoleMember,
+		At:        s.clock.Now(),
+		ExpiresAt: s.clock.Now().Add(time.Hour),
+	}))
+	_, err := s.store.Login(t.Context(), store.Login{
+		Fingerprint: "SHA256:" + name,
+		Key:         "k",
+		Invitation:  inv.Digest(),
+		Session:     sess.Digest(),
+		At:          s.clock.Now(),
+		ExpiresAt:   s.clock.Now().Add(time.Hour),
+	})
 	must(t, err)
 	s.by[name] = machine.By{Actor: "person:" + name, Person: name, Session: sess.Digest()}
 }

@@ -34,7 +34,12 @@ func (s *site) shops(n int) map[string]string {
 		}
 		id := s.running(name(i), []string{"north", "south", "west"}[i%3])
 		ids[name(i)] = id
-		batch.Orders = append(batch.Orders, wire.OrderSubmission{Machine: id, ID: batch.ID, ExpiresAt: wire.Time{Time: s.clock.Now().Add(time.Hour)}, Sealed: []byte("text")})
+		batch.Orders = append(batch.Orders, wire.OrderSubmission{
+			Machine:   id,
+			ID:        batch.ID,
+			ExpiresAt: wire.Time{Time: s.clock.Now().Add(time.Hour)},
+			Sealed:    []byte("text"),
+		})
 	}
 	now := s.clock.Now()
 	_, err := s.store.SubmitBatch(ctx, batch, s.by["dana"], now)
@@ -51,9 +56,17 @@ func (s *site) shops(n int) map[string]string {
 		must(s.t, err)
 	}
 	warning := wire.Blocker{Code: wire.CodeHealthFailing, Severity: wire.SeverityWarn, Detail: "the health check release/till=v4 fails"}
-	body := &wire.CheckBody{Readiness: &wire.CheckReadiness{Blockers: []wire.Blocker{warning}}, Releases: []wire.MachineRelease{{ReleaseMark: mark, Unhealthy: true}}}
+	body := &wire.CheckBody{
+		Readiness: &wire.CheckReadiness{Blockers: []wire.Blocker{warning}},
+		Releases:  []wire.MachineRelease{{ReleaseMark: mark, Unhealthy: true}},
+	}
 	_, err = s.store.Check(ctx, store.CheckIn{Machine: batch.Orders[6].Machine, Body: func() (*wire.CheckBody, error) { return body, nil },
-		CheckIn: machine.CheckIn{Presented: machine.Bearer(secret.Of(name(6)).Digest()), Mark: wire.CheckHeader{Instance: "i", Seq: 2}, Digest: [16]byte{2}, At: now}})
+		CheckIn: machine.CheckIn{
+			Presented: machine.Bearer(secret.Of(name(6)).Digest()),
+			Mark:      wire.CheckHeader{Instance: "i", Seq: 2},
+			Digest:    [16]byte{2},
+			At:        now,
+		}})
 	must(s.t, err)
 	return ids
 }
@@ -66,8 +79,10 @@ func TestPagesShowRelease(t *testing.T) {
 		Label: &store.LabelChange{Set: map[string]string{naming.SilenceLabel: "1h"}}})
 	must(t, err)
 	b := s.signedIn("dana")
-	b.do("GET", "/releases", nil).shows(t, http.StatusOK, "till for role=kiosk The last good version is v4", "4 failed kiosk-003 no version; v4: exit code 1 in the verify phase, undone",
-		"1 unhealthy kiosk-007 v4 3 behind (2 absent) kiosk-001 no version, absent; v4: waiting", "kiosk-100 no version; no order 2 current", "by the labels stored at the plane")
+	b.do("GET", "/releases", nil).shows(t, http.StatusOK, "till for role=kiosk The last good version is v4",
+		"4 failed kiosk-003 no version; v4: exit code 1 in the verify phase, undone",
+		"1 unhealthy kiosk-007 v4 3 behind (2 absent) kiosk-001 no version, absent; v4: waiting",
+		"kiosk-100 no version; no order 2 current", "by the labels stored at the plane")
 	b.do("GET", "/batches", nil).shows(t, http.StatusOK, "release till=v4 role=kiosk active")
 	b.do("GET", "/machines", nil).shows(t, http.StatusOK, "unhealthy release/till=v4 fails 0s ago till=v4")
 	overview := b.do("GET", "/", nil)
@@ -101,9 +116,19 @@ func TestPageCountsBadVersionAsFailed(t *testing.T) {
 	}
 	publish := func(number int64, pacing wire.Pacing) wire.ReleaseMark {
 		mark := wire.ReleaseMark{Name: "till", Version: fmt.Sprint("v", number), Number: number}
-		batch := &wire.BatchSubmission{ID: mark.Version, Size: len(names), Pacing: pacing, About: &wire.BatchAbout{Kind: wire.KindRelease, All: true, Release: &mark}}
+		batch := &wire.BatchSubmission{
+			ID:     mark.Version,
+			Size:   len(names),
+			Pacing: pacing,
+			About:  &wire.BatchAbout{Kind: wire.KindRelease, All: true, Release: &mark},
+		}
 		for _, name := range names {
-			batch.Orders = append(batch.Orders, wire.OrderSubmission{Machine: ids[name], ID: batch.ID, ExpiresAt: wire.Time{Time: s.clock.Now().Add(time.Hour)}, Sealed: []byte("text")})
+			batch.Orders = append(batch.Orders, wire.OrderSubmission{
+				Machine:   ids[name],
+				ID:        batch.ID,
+				ExpiresAt: wire.Time{Time: s.clock.Now().Add(time.Hour)},
+				Sealed:    []byte("text"),
+			})
 		}
 		_, err := s.store.SubmitBatch(ctx, batch, s.by["dana"], s.clock.Now())
 		must(t, err)
@@ -164,7 +189,11 @@ func TestPageShowsEachRing(t *testing.T) {
 			from := store.MachineRequest{Machine: id, Presented: machine.Bearer(secret.Of(name).Digest()), At: now}
 			_, err = s.store.ClaimOrder(t.Context(), from, order.Claim{Idle: true})
 			must(t, err)
-			_, err = s.store.ReportOrder(t.Context(), from, batch.ID, &wire.OrderReport{State: wire.OrderDone, Exit: new(0), Releases: []wire.MachineRelease{{ReleaseMark: mark}}})
+			_, err = s.store.ReportOrder(t.Context(), from, batch.ID, &wire.OrderReport{
+				State:    wire.OrderDone,
+				Exit:     new(0),
+				Releases: []wire.MachineRelease{{ReleaseMark: mark}},
+			})
 			must(t, err)
 		}
 	}

@@ -13,7 +13,13 @@ import (
 func TestLimitAppliesToBrowserSession(t *testing.T) { // R46
 	s := newSite(t)
 	key := store.AccessKey{Fingerprint: "SHA256:board", Key: "k", View: true}
-	_, err := s.store.ChangePerson(t.Context(), store.PersonChange{By: s.by["dana"], At: s.clock.Now(), Name: "board", Role: wire.RoleLimited, Access: []store.AccessKey{key}})
+	_, err := s.store.ChangePerson(t.Context(), store.PersonChange{
+		By:     s.by["dana"],
+		At:     s.clock.Now(),
+		Name:   "board",
+		Role:   wire.RoleLimited,
+		Access: []store.AccessKey{key},
+	})
 	must(t, err)
 	s.by["board"] = machine.By{Person: "board"}
 	for user, want := range map[string]int{"mo": http.StatusOK, "board": http.StatusForbidden} {

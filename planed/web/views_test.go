@@ -37,10 +37,18 @@ func (s *site) admit(name, env string) string {
 func (s *site) running(name, env string, blockers ...wire.Blocker) string {
 	s.t.Helper()
 	id := s.admit(name, env)
-	body := &wire.CheckBody{Readiness: &wire.CheckReadiness{Blockers: blockers}, Capacity: &wire.Capacity{CPUs: 4, Load: 0.5, MemoryBytes: 6 << 30, DiskBytes: 200 << 20}}
+	body := &wire.CheckBody{
+		Readiness: &wire.CheckReadiness{Blockers: blockers},
+		Capacity:  &wire.Capacity{CPUs: 4, Load: 0.5, MemoryBytes: 6 << 30, DiskBytes: 200 << 20},
+	}
 	must(s.t, json.Unmarshal([]byte(`{"version":"1.0.0","os":"linux","arch":"amd64","facts":{"app":"<script>"},"lifecycle":{"state":"running"}}`), body))
 	_, err := s.store.Check(s.t.Context(), store.CheckIn{Machine: id, Body: func() (*wire.CheckBody, error) { return body, nil },
-		CheckIn: machine.CheckIn{Presented: machine.Bearer(secret.Of(name).Digest()), Mark: wire.CheckHeader{Instance: "i", Seq: 1}, Digest: [16]byte{1}, At: s.clock.Now()}})
+		CheckIn: machine.CheckIn{
+			Presented: machine.Bearer(secret.Of(name).Digest()),
+			Mark:      wire.CheckHeader{Instance: "i", Seq: 1},
+			Digest:    [16]byte{1},
+			At:        s.clock.Now(),
+		}})
 	must(s.t, err)
 	return id
 }
@@ -50,14 +58,24 @@ func (s *site) smallFleet() {
 	s.t.Helper()
 	s.running("kiosk-2", "shop")
 	s.clock.Advance(25 * time.Minute)
-	s.running("db-1", "prod", wire.Blocker{Code: "disk_floor", Severity: wire.SeverityBlock, Detail: "200 MiB are free; work needs 256 MiB", Remedy: "delete files on the machine"})
+	s.running("db-1", "prod", wire.Blocker{
+		Code:     "disk_floor",
+		Severity: wire.SeverityBlock,
+		Detail:   "200 MiB are free; work needs 256 MiB",
+		Remedy:   "delete files on the machine",
+	})
 	for name, env := range map[string]string{"web-1": "prod", "web-2": "prod", "kiosk-1": "shop", "kiosk-3": "shop"} {
 		s.running(name, env)
 	}
 	ctx, now := s.t.Context(), s.clock.Now()
 	laptop := store.MachineRequest{Machine: s.running("laptop", ""), Presented: machine.Bearer(secret.Of("laptop").Digest()), At: now}
 	for id, exit := range map[string]int{"cleanup": 0, "backup": 3} {
-		_, _, err := s.store.SubmitOrder(ctx, &wire.OrderSubmission{Machine: laptop.Machine, ID: id, ExpiresAt: wire.Time{Time: now.Add(time.Hour)}, Sealed: []byte("text")}, s.by["dana"], now)
+		_, _, err := s.store.SubmitOrder(ctx, &wire.OrderSubmission{
+			Machine:   laptop.Machine,
+			ID:        id,
+			ExpiresAt: wire.Time{Time: now.Add(time.Hour)},
+			Sealed:    []byte("text"),
+		}, s.by["dana"], now)
 		must(s.t, err)
 		_, err = s.store.ClaimOrder(ctx, laptop, order.Claim{Idle: true})
 		must(s.t, err)
@@ -167,7 +185,12 @@ func TestFailedOrderNeedsAttentionUntilItIsDismissed(t *testing.T) {
 	now := s.clock.Now()
 	id := s.admit("laptop", "")
 	for name, expires := range map[string]time.Duration{"old": -21 * day, "recent": -time.Hour, "waiting": day} {
-		_, _, err := s.store.SubmitOrder(t.Context(), &wire.OrderSubmission{Machine: id, ID: name, ExpiresAt: wire.Time{Time: now.Add(expires)}, Sealed: []byte("text")},
+		_, _, err := s.store.SubmitOrder(t.Context(), &wire.OrderSubmission{
+			Machine:   id,
+			ID:        name,
+			ExpiresAt: wire.Time{Time: now.Add(expires)},
+			Sealed:    []byte("text"),
+		},
 			s.by["dana"], now.Add(-25*day))
 		must(t, err)
 	}

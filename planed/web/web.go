@@ -341,7 +341,14 @@ func (p *Pages) ours(r *http.Request, want string) bool {
 func (p *Pages) form(f func(http.ResponseWriter, *http.Request, visitor)) http.HandlerFunc {
 	return p.signedIn(http.StatusUnauthorized, func(w http.ResponseWriter, r *http.Request, v visitor) {
 		if err := r.ParseForm(); err != nil {
-			p.show(w, http.StatusBadRequest, page{Title: "Approve a machine", Bad: true, Person: v.Person, Token: p.formToken(v), Form: "code", Message: "The form could not be read."})
+			p.show(w, http.StatusBadRequest, page{
+				Title:   "Approve a machine",
+				Bad:     true,
+				Person:  v.Person,
+				Token:   p.formToken(v),
+				Form:    "code",
+				Message: "The form could not be read.",
+			})
 			return
 		}
 		if !p.ours(r, p.formToken(v)) {
@@ -382,14 +389,24 @@ func (p *Pages) refuseLink(w http.ResponseWriter, err error) {
 		p.unavailable(w)
 		return
 	}
-	p.show(w, http.StatusNotFound, page{Title: "Sign in", Form: "how", Bad: true, Message: "This link is no longer valid. A link can be used once and expires after two minutes."})
+	p.show(w, http.StatusNotFound, page{
+		Title:   "Sign in",
+		Form:    "how",
+		Bad:     true,
+		Message: "This link is no longer valid. A link can be used once and expires after two minutes.",
+	})
 }
 
 // signIn handles POST /web/sign-in.
 func (p *Pages) signIn(w http.ResponseWriter, r *http.Request) {
 	c, err := r.Cookie(cookieForm)
 	if err != nil || r.ParseForm() != nil || !p.ours(r, p.token("sign-in", []byte(c.Value))) {
-		p.show(w, http.StatusForbidden, page{Title: "Sign in", Form: "how", Bad: true, Message: "This form has expired or came from another site. Nothing was changed."})
+		p.show(w, http.StatusForbidden, page{
+			Title:   "Sign in",
+			Form:    "how",
+			Bad:     true,
+			Message: "This form has expired or came from another site. Nothing was changed.",
+		})
 		return
 	}
 	session := secret.New("fw_")

@@ -52,8 +52,22 @@ func newSite(t *testing.T) *site {
 	t.Cleanup(func() { s.store.Close() })
 	for _, p := range []string{"dana", "mo"} {
 		inv, sess := secret.New("fi_"), secret.New("fs_")
-		must(t, s.store.Invite(t.Context(), store.Invitation{Actor: "local:init", Digest: inv.Digest(), Person: p, Role: wire.RoleOwner, At: s.clock.Now(), ExpiresAt: s.clock.Now().Add(time.Hour)}))
-		_, err := s.store.Login(t.Context(), store.Login{Fingerprint: "SHA256:" + p, Key: "k", Invitation: inv.Digest(), Session: sess.Digest(), At: s.clock.Now(), ExpiresAt: s.clock.Now().Add(12 * time.Hour)})
+		must(t, s.store.Invite(t.Context(), store.Invitation{
+			Actor:     "local:init",
+			Digest:    inv.Digest(),
+			Person:    p,
+			Role:      wire.RoleOwner,
+			At:        s.clock.Now(),
+			ExpiresAt: s.clock.Now().Add(time.Hour),
+		}))
+		_, err := s.store.Login(t.Context(), store.Login{
+			Fingerprint: "SHA256:" + p,
+			Key:         "k",
+			Invitation:  inv.Digest(),
+			Session:     sess.Digest(),
+			At:          s.clock.Now(),
+			ExpiresAt:   s.clock.Now().Add(12 * time.Hour),
+		})
 		must(t, err)
 		s.by[p] = machine.By{Actor: "person:" + p, Person: p, Owner: true, Session: sess.Digest()}
 	}
@@ -144,8 +158,14 @@ func (s *site) waiting(report wire.EnrollReport) string {
 	s.t.Helper()
 	code := enroll.NewCode()
 	d, _, _ := enroll.Digest(code)
-	must(s.t, s.store.Enroll(s.t.Context(), d, enroll.Request{Installation: secret.New("").Digest(), Credential: secret.New("fm_").Digest(), Poll: secret.New("fp_").Digest(),
-		Report: enroll.Report(report), At: s.clock.Now(), ExpiresAt: s.clock.Now().Add(enroll.Life)}))
+	must(s.t, s.store.Enroll(s.t.Context(), d, enroll.Request{
+		Installation: secret.New("").Digest(),
+		Credential:   secret.New("fm_").Digest(),
+		Poll:         secret.New("fp_").Digest(),
+		Report:       enroll.Report(report),
+		At:           s.clock.Now(),
+		ExpiresAt:    s.clock.Now().Add(enroll.Life),
+	}))
 	return wire.ShowCode(code)
 }
 
@@ -208,7 +228,13 @@ func TestApproveMachineInBrowser(t *testing.T) { // R7, R8
 	for _, e := range doc.Entries {
 		seen += e.Actor + " " + e.Action + "\n"
 	}
-	for _, want := range []string{"person:dana person.web_link\n", "person:dana person.web_login\n", "person:dana enroll.approve\n", "person:dana enroll.deny\n", "person:dana person.logout\n"} {
+	for _, want := range []string{
+		"person:dana person.web_link\n",
+		"person:dana person.web_login\n",
+		"person:dana enroll.approve\n",
+		"person:dana enroll.deny\n",
+		"person:dana person.logout\n",
+	} {
 		if !strings.Contains(seen, want) {
 			t.Errorf("not audited: %s", want)
 		}
@@ -258,7 +284,8 @@ func TestForeignFormsAreRefused(t *testing.T) {
 		}
 	}
 	own := fresh.do("GET", "/web/sign-in?link="+link, nil).token(t)
-	if a := fresh.do("POST", "/web/sign-in", url.Values{"link": {link}, "token": {own}}, "Origin", "https://evil.example"); a.StatusCode != http.StatusForbidden {
+	if a := fresh.do("POST", "/web/sign-in", url.Values{"link": {link}, "token": {own}},
+		"Origin", "https://evil.example"); a.StatusCode != http.StatusForbidden {
 		t.Errorf("POST /web/sign-in: got status %v, want status 403", a.StatusCode)
 	}
 	if a := fresh.do("POST", "/web/sign-in", url.Values{"link": {link}, "token": {own}}); a.StatusCode != http.StatusSeeOther {
@@ -396,7 +423,13 @@ var (
 func TestPagesCannotBeFramedOrInjected(t *testing.T) {
 	s := newSite(t)
 	b := s.browser()
-	evil := wire.EnrollReport{Host: `"><script>alert(1)</script>`, Account: `<img src=x onerror=alert(1)>`, OS: `javascript:alert(1)`, Arch: `' onload='x`, Version: "https://evil.example/"}
+	evil := wire.EnrollReport{
+		Host:    `"><script>alert(1)</script>`,
+		Account: `<img src=x onerror=alert(1)>`,
+		OS:      `javascript:alert(1)`,
+		Arch:    `' onload='x`,
+		Version: "https://evil.example/",
+	}
 	token := b.signIn("dana")
 	code := s.waiting(evil)
 	answers := map[string]answer{
@@ -411,7 +444,8 @@ func TestPagesCannotBeFramedOrInjected(t *testing.T) {
 	}
 	link := s.link("dana").Reveal()
 	offer := b.do("GET", "/web/sign-in?link="+link, nil)
-	answers["signed in"] = b.do("POST", "/web/sign-in?next=https://evil.example", url.Values{"link": {link}, "token": {offer.token(t)}, "next": {"https://evil.example"}})
+	answers["signed in"] = b.do("POST", "/web/sign-in?next=https://evil.example",
+		url.Values{"link": {link}, "token": {offer.token(t)}, "next": {"https://evil.example"}})
 	for name, a := range answers {
 		for k, want := range map[string]string{
 			"Content-Security-Policy": policy, "X-Frame-Options": "DENY", "X-Content-Type-Options": "nosniff",
@@ -549,7 +583,8 @@ func TestSlowReadersKeepNobodyElseOut(t *testing.T) {
 		}
 	}
 	dana.signIn("dana")
-	if own, other := mo.do("GET", "/machines", nil).StatusCode, dana.do("GET", "/machines", nil).StatusCode; own != http.StatusServiceUnavailable || other != http.StatusOK {
+	if own, other := mo.do("GET", "/machines", nil).StatusCode, dana.do("GET", "/machines", nil).
+		StatusCode; own != http.StatusServiceUnavailable || other != http.StatusOK {
 		t.Errorf("the slow reader gets status %d, and another person %d", own, other)
 	}
 }
@@ -559,12 +594,14 @@ func TestPagesFitPhones(t *testing.T) {
 	b := s.browser()
 	b.signIn("dana")
 	page, style := b.do("GET", "/approve", nil).body, b.do("GET", "/web/style.css", nil).body
-	for _, want := range []string{`<html lang="en">`, `name="viewport" content="width=device-width, initial-scale=1"`, `<label for="code">`, `id="code"`, `autocapitalize="characters"`, `autocomplete="off"`} {
+	for _, want := range []string{`<html lang="en">`, `name="viewport" content="width=device-width, initial-scale=1"`,
+		`<label for="code">`, `id="code"`, `autocapitalize="characters"`, `autocomplete="off"`} {
 		if !strings.Contains(page, want) {
 			t.Errorf("the page lacks %s", want)
 		}
 	}
-	for _, want := range []string{"min-height: 3rem", "max-width: 32rem", "overflow-wrap: anywhere", "font: 17px", "prefers-color-scheme: dark", ":focus-visible"} {
+	for _, want := range []string{"min-height: 3rem", "max-width: 32rem",
+		"overflow-wrap: anywhere", "font: 17px", "prefers-color-scheme: dark", ":focus-visible"} {
 		if !strings.Contains(style, want) {
 			t.Errorf("the stylesheet lacks %s", want)
 		}

@@ -53,7 +53,8 @@ func TestConversionToProtobufAndBackKeepsValues(t *testing.T) {
 		}
 		r := Rendered{Unit: text.Draw(t, "unit"), Caveats: texts.Draw(t, "caveats"), StartArgv: texts.Draw(t, "start argv"), Files: []File{{
 			Path: text.Draw(t, "path"), Owner: text.Draw(t, "owner"), Content: []byte(text.Draw(t, "content")),
-			Mode: fs.FileMode(rapid.Uint32Range(0, 0o777).Draw(t, "mode")) | rapid.SampledFrom([]fs.FileMode{0, fs.ModeSetuid, fs.ModeSetgid, fs.ModeSticky}).Draw(t, "bits"),
+			Mode: fs.FileMode(rapid.Uint32Range(0, 0o777).Draw(t, "mode")) | rapid.SampledFrom(
+				[]fs.FileMode{0, fs.ModeSetuid, fs.ModeSetgid, fs.ModeSticky}).Draw(t, "bits"),
 		}}}
 		if got := renderedFromWire(renderedToWire(r)); !reflect.DeepEqual(got, r) {
 			t.Fatalf("%+v became %+v", r, got)

@@ -30,7 +30,8 @@ func TestDescribeAndVersionNeedNoHost(t *testing.T) { // R41
 	for _, args := range [][]string{{"fleet-probe-x"}, {"fleet-probe-x", "serve"}, {"fleet-probe-x", "describe", "x"}} {
 		var out, complaint bytes.Buffer
 		if code := p.main(args, &out, &complaint); code != 2 || out.Len() > 0 || complaint.Len() == 0 {
-			t.Errorf("%q: main(args, &out, &complaint): got code %d, output %q, %q; want exit 2 and a message on stderr only", args, code, out.String(), complaint.String())
+			t.Errorf("%q: main(args, &out, &complaint): got code %d, output %q, %q; want exit 2 and a message on stderr only",
+				args, code, out.String(), complaint.String())
 		}
 	}
 }

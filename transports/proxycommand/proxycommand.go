@@ -26,7 +26,12 @@ import (
 
 // Describe returns the description of the plugin.
 func Describe(version string) sdk.Description {
-	return sdk.Description{Name: "proxycommand", Version: version, Ways: []string{sdk.WayProgram}, Summary: "connects to an SSH server through a program's standard input and output"}
+	return sdk.Description{
+		Name:    "proxycommand",
+		Version: version,
+		Ways:    []string{sdk.WayProgram},
+		Summary: "connects to an SSH server through a program's standard input and output",
+	}
 }
 
 const (

@@ -135,7 +135,10 @@ func start(t *testing.T, command string, timeout time.Duration) (*Transport, *pe
 	t.Cleanup(func() { tr.Close() })
 	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
 	defer cancel()
-	conn, err := tr.Start(ctx, p, "target", sdk.Target{Proxy: sdk.Proxy{Command: command, Environ: append(os.Environ(), "SHELL=/bin/sh")}, ConnectTimeout: timeout})
+	conn, err := tr.Start(ctx, p, "target", sdk.Target{
+		Proxy:          sdk.Proxy{Command: command, Environ: append(os.Environ(), "SHELL=/bin/sh")},
+		ConnectTimeout: timeout,
+	})
 	if err == nil {
 		t.Cleanup(func() { conn.Close() })
 	}
@@ -152,7 +155,8 @@ func TestProgramFailureGivesErrorWithCause(t *testing.T) {
 		"closes and waits": {closesAndWaits, "closed its standard output", ""},
 	} {
 		_, p, _, err := start(t, c.command, 0)
-		if err == nil || !errors.Is(err, sdk.ErrUnreachable) || !strings.Contains(err.Error(), strconv.Quote(c.command)) || !strings.Contains(err.Error(), c.words) {
+		if err == nil || !errors.Is(err, sdk.ErrUnreachable) ||
+			!strings.Contains(err.Error(), strconv.Quote(c.command)) || !strings.Contains(err.Error(), c.words) {
 			t.Errorf("%s: start(c.command, 0): got %v, want ErrUnreachable naming the command and the cause", what, err)
 		}
 		if !strings.Contains(p.heard(), c.said) {
@@ -247,7 +251,10 @@ func TestProgramThatPassesNoConnectionCausesError(t *testing.T) {
 	tr := &Transport{}
 	defer tr.Close()
 	for what, command := range map[string]string{"nothing": "true", "text": "echo hello", "never": "sleep 60"} {
-		_, err := tr.Start(t.Context(), newPerson(), "target", sdk.Target{Proxy: sdk.Proxy{Command: command, PassesDescriptor: true}, ConnectTimeout: 200 * time.Millisecond})
+		_, err := tr.Start(t.Context(), newPerson(), "target", sdk.Target{
+			Proxy:          sdk.Proxy{Command: command, PassesDescriptor: true},
+			ConnectTimeout: 200 * time.Millisecond,
+		})
 		if err == nil || !strings.Contains(err.Error(), strconv.Quote(command)) {
 			t.Errorf("%s: Start: got %v, want an error that names the command", what, err)
 		}
@@ -259,7 +266,8 @@ func TestProgramDiesWithPlugin(t *testing.T) { // R41
 	// The test starts itself in a child process, which acts as the plugin and starts a
 	// program. When the child process is killed, the program must end too.
 	if os.Getenv("PROXY_CHILD") != "" {
-		conn, err := (&Transport{}).Start(t.Context(), newPerson(), "target", sdk.Target{Proxy: sdk.Proxy{Command: os.Getenv("PROXY_CHILD"), Environ: os.Environ()}})
+		conn, err := (&Transport{}).Start(t.Context(), newPerson(), "target",
+			sdk.Target{Proxy: sdk.Proxy{Command: os.Getenv("PROXY_CHILD"), Environ: os.Environ()}})
 		if err != nil {
 			t.Fatal(err)
 		}

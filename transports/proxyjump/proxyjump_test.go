@@ -213,7 +213,8 @@ func TestErrorNamesHopThatFailed(t *testing.T) {
 		"no server": {[]sdk.Hop{nowhere, hops[0]}, nowhere, "connection refused", hops[0]},
 	} {
 		_, _, err := dial(t, o, c.jumps, c.target)
-		if err == nil || !strings.Contains(err.Error(), "jump host "+name(c.at)+": ") || !strings.Contains(strings.ToLower(err.Error()), strings.ToLower(c.words)) {
+		if err == nil || !strings.Contains(err.Error(), "jump host "+name(c.at)+": ") ||
+			!strings.Contains(strings.ToLower(err.Error()), strings.ToLower(c.words)) {
 			t.Errorf("%s: dial(o, c.jumps, c.target): got %v, want an error that names the failed jump host and the cause", what, err)
 		}
 	}

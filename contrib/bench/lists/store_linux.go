@@ -50,13 +50,27 @@ func newMachine(id string, i, n int) (*machine.Row, []audit.Event) {
 	key, at := secret.New("fm_").Digest(), time.Now().Add(-time.Hour)
 	r, events := machine.New(id, machine.Admission{By: machine.By{Actor: "person:dana", Person: "dana"}, Credential: key,
 		Name: nameOf(i), Labels: map[string]string{"env": "prod", "rack": fmt.Sprint(i % (n / 100)), "lot": fmt.Sprint(i % (n / lot))}}, at)
-	body := &wire.CheckBody{Boot: "7d9f2c1e-5b0a-4e0f-9f7e-0d1c2b3a4f5e", Version: "1.0.0", OS: "linux", Arch: "amd64", Scope: "user", ServiceManager: "systemd",
-		Lifecycle: wire.Lifecycle{State: wire.SaidRunning}, Readiness: &wire.CheckReadiness{}, Answers: []string{wire.RequestLogs, wire.RequestProbe},
-		Signers:  []string{"SHA256:47DEQpj8HBSa+/TImW+5JCeuQeRkm5NMpJWZG3hSuFU"},
-		Capacity: &wire.Capacity{CPUs: 8, Load: float64(i%16) / 2, MemoryBytes: 4 << 30, DiskBytes: 64 << 30}}
+	body := &wire.CheckBody{
+		Boot:           "7d9f2c1e-5b0a-4e0f-9f7e-0d1c2b3a4f5e",
+		Version:        "1.0.0",
+		OS:             "linux",
+		Arch:           "amd64",
+		Scope:          "user",
+		ServiceManager: "systemd",
+		Lifecycle:      wire.Lifecycle{State: wire.SaidRunning},
+		Readiness:      &wire.CheckReadiness{},
+		Answers:        []string{wire.RequestLogs, wire.RequestProbe},
+		Signers:        []string{"SHA256:47DEQpj8HBSa+/TImW+5JCeuQeRkm5NMpJWZG3hSuFU"},
+		Capacity:       &wire.Capacity{CPUs: 8, Load: float64(i%16) / 2, MemoryBytes: 4 << 30, DiskBytes: 64 << 30},
+	}
 	if i%1000 == 999 {
 		body.Readiness.Blockers = []wire.Blocker{{Code: "disk_floor", Detail: "1 % of the disk is free", Remedy: "remove files"}}
 	}
-	heard := r.RecordCheck(machine.CheckIn{Presented: machine.Bearer(key), Mark: wire.CheckHeader{Instance: "bench", Seq: 1}, Digest: machine.DigestBody(nil), At: at}, body)
+	heard := r.RecordCheck(machine.CheckIn{
+		Presented: machine.Bearer(key),
+		Mark:      wire.CheckHeader{Instance: "bench", Seq: 1},
+		Digest:    machine.DigestBody(nil),
+		At:        at,
+	}, body)
 	return r, append(events, heard.Events...)
 }

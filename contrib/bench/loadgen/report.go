@@ -90,7 +90,8 @@ func (r *report) text() string {
 	line("checks", "%d answered, %d busy, %d without an answer", t.Answered, t.Busy, t.Unanswered)
 	line("rate", "steady %.0f/s, peak %.0f/s", r.SteadyRate, r.PeakRate)
 	if r.SteadyRate > 0 {
-		line("later rate", "%+.1f %% to %+.1f %% of steady, from one interval after the event", 100*(r.LaterLowRate/r.SteadyRate-1), 100*(r.LaterHighRate/r.SteadyRate-1))
+		line("later rate", "%+.1f %% to %+.1f %% of steady, from one interval after the event",
+			100*(r.LaterLowRate/r.SteadyRate-1), 100*(r.LaterHighRate/r.SteadyRate-1))
 	}
 	line("latency", "p50 %.1f ms, p99 %.1f ms in the worst sample", t.P50Ms, t.P99Ms)
 	line("people", "%d commands succeeded (%d orders), %d failed; p99 %.1f ms in the worst sample", t.Commands, r.Orders, t.FailedCommands, t.CommandP99Ms)

@@ -76,7 +76,8 @@ func run(ctx context.Context, bin, part string, size manySize, tree recopiedTree
 		name string
 		do   func(context.Context, *bench) error
 	}{{"warm", warm}, {"connect", connect}, {"trips", trips}, {"jumps", jumps}, {"many", size.measure}, {"sudo", size.throughSudo},
-		{"links", links}, {"copies", copies}, {"gigabyte", gigabyte}, {"copybytes", copyBytes}, {"watches", watches}, {"sessions", sessions}, {"distance", distance},
+		{"links", links}, {"copies", copies}, {"gigabyte", gigabyte}, {"copybytes",
+			copyBytes}, {"watches", watches}, {"sessions", sessions}, {"distance", distance},
 		{"recopy", tree.measure}, {"sharing", sharing}, {"upload", upload}, {"throughput", throughput}, {"orders", orders}, {"meetings", relays}} {
 		if part != "" && part != p.name {
 			continue

@@ -34,7 +34,8 @@ func connectAt(ctx context.Context, b *bench, roundTrip time.Duration, nearRound
 	if err != nil {
 		return err
 	}
-	file, err := b.config(fmt.Sprintf("Host box\n  User dana\n  HostName %s\nHost far\n  User dana\n  HostName 127.0.0.1\n  Port %s\n  HostKeyAlias %s\n", h.Addr(), port, h.Addr()), h.KnownHosts()+"\n")
+	file, err := b.config(fmt.Sprintf("Host box\n  User dana\n  HostName %s\nHost far\n  User dana\n  HostName 127.0.0.1\n  Port %s\n  HostKeyAlias %s\n",
+		h.Addr(), port, h.Addr()), h.KnownHosts()+"\n")
 	if err != nil {
 		return err
 	}

@@ -50,7 +50,8 @@ func withCopier(ctx context.Context, b *bench, measure func(copier, *wan.Proxy) 
 		return err
 	}
 	_, key, _ := strings.Cut(strings.TrimSpace(strings.Split(h.KnownHosts(), "\n")[0]), " ")
-	file, err := b.config(fmt.Sprintf("Host box\n  User dana\n  HostName 127.0.0.1\n  Port %s\n  HostKeyAlias box\n  ControlPath %s/cm-%%n\n", port, b.dir), "box "+key+"\n")
+	file, err := b.config(fmt.Sprintf("Host box\n  User dana\n  HostName 127.0.0.1\n  Port %s\n  HostKeyAlias box\n  ControlPath %s/cm-%%n\n",
+		port, b.dir), "box "+key+"\n")
 	if err != nil {
 		return err
 	}

@@ -47,7 +47,8 @@ func onFarBox(ctx context.Context, b *bench, measures ...func(farBox) error) err
 	defer f.link.Close()
 	_, port, _ := net.SplitHostPort(f.link.Addr())
 	_, key, _ := strings.Cut(strings.TrimSpace(strings.Split(h.KnownHosts(), "\n")[0]), " ")
-	f.file, err = b.config(fmt.Sprintf("Host box\n  HostName 127.0.0.1\n  Port %s\n  User dana\n  HostKeyAlias box\n  ControlPath %s/cm\n", port, b.dir), "box "+key+"\n")
+	f.file, err = b.config(fmt.Sprintf("Host box\n  HostName 127.0.0.1\n  Port %s\n  User dana\n  HostKeyAlias box\n  ControlPath %s/cm\n",
+		port, b.dir), "box "+key+"\n")
 	if err := cmp.Or(err, b.plane(ctx)); err != nil {
 		return err
 	}
@@ -157,7 +158,8 @@ $ssh -O forward -L 127.0.0.1:18081:127.0.0.1:8080 box`)
 		return err
 	}
 	requests := func(name, port string) line {
-		return f.line(name+", 200 requests", "sh", "-c", "curl -fsS -Z --parallel-immediate --parallel-max 6 'http://127.0.0.1:"+port+"/page?[1-200]' >/dev/null")
+		return f.line(name+", 200 requests", "sh", "-c",
+			"curl -fsS -Z --parallel-immediate --parallel-max 6 'http://127.0.0.1:"+port+"/page?[1-200]' >/dev/null")
 	}
 	return f.inWindow("fleet forward box 18082:8080", func(p *typist) error {
 		if err := p.await(" -> "); err != nil {

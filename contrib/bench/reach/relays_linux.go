@@ -54,7 +54,8 @@ func relays(ctx context.Context, b *bench) (err error) {
 	if err := box.Put("dana", b.lab.KeyPath(), "key", 0o600); err != nil {
 		return err
 	}
-	if out, err := box.Exec(ctx, "dana", "sh", "-c", "cd; ssh -f -N -i key -o StrictHostKeyChecking=no -p 2222 -R 2200:"+box.Addr()+":22 "+at+" >/dev/null 2>&1"); err != nil {
+	if out, err := box.Exec(ctx, "dana", "sh", "-c",
+		"cd; ssh -f -N -i key -o StrictHostKeyChecking=no -p 2222 -R 2200:"+box.Addr()+":22 "+at+" >/dev/null 2>&1"); err != nil {
 		return fmt.Errorf("ssh -R: %w: %s", err, out)
 	}
 	defer b.do("fleet", "mux", "stop")

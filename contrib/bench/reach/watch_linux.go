@@ -143,6 +143,7 @@ func (b *bench) watch(ctx context.Context, what, dir string, rtt time.Duration) 
 			}
 		}
 	}
-	fmt.Printf("%-66s %8.1f ms (%d overflows)\n", fmt.Sprintf("%d changes at once are reported (round trip %v):", burstOf, rtt), ms(time.Since(began)), overflows)
+	fmt.Printf("%-66s %8.1f ms (%d overflows)\n",
+		fmt.Sprintf("%d changes at once are reported (round trip %v):", burstOf, rtt), ms(time.Since(began)), overflows)
 	return <-made
 }

@@ -32,7 +32,8 @@ func gated(t *testing.T, n int, interval time.Duration) (p *Plane, file string) 
 	if out, err := exec.CommandContext(ctx, binary, "gate", "new", file).CombinedOutput(); err != nil {
 		t.Fatalf("cannot create a gate token: %s", out)
 	}
-	p, err = Prepare(ctx, binary, filepath.Join(dir, "data"), n, "--test-floor", (interval / 5).String(), "--check-interval", interval.String(), "--gate-token-file", file)
+	p, err = Prepare(ctx, binary, filepath.Join(dir, "data"), n, "--test-floor",
+		(interval / 5).String(), "--check-interval", interval.String(), "--gate-token-file", file)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -71,7 +71,8 @@ func TestMoveManyMachinesToMTLSAndBack(t *testing.T) { // R9, R20, R27
 	askKind(t, client, s, wire.KindBearer)
 	await(t, client, n, is(wire.KindBearer))
 	watch()
-	t.Logf("%d machines moved to mTLS and back: longest time between two checks %v; %d checks answered, %d not", n, s.Widest(), s.Answered.Load(), s.Failed.Load())
+	t.Logf("%d machines moved to mTLS and back: longest time between two checks %v; %d checks answered, %d not",
+		n, s.Widest(), s.Answered.Load(), s.Failed.Load())
 
 	// Move them several times, and kill the plane each time.
 	for _, kind := range []string{wire.KindMTLS, wire.KindBearer, wire.KindMTLS} {

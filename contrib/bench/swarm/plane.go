@@ -77,10 +77,24 @@ func Prepare(ctx context.Context, binary, dir string, n int, flags ...string) (*
 func (p *Plane) fill(ctx context.Context, st store.Store, n int) error {
 	now := time.Now()
 	invitation := secret.New("fi_")
-	if err := st.Invite(ctx, store.Invitation{Actor: "local:swarm", Digest: invitation.Digest(), Person: person, Role: wire.RoleOwner, At: now, ExpiresAt: now.Add(time.Hour)}); err != nil {
+	if err := st.Invite(ctx, store.Invitation{
+		Actor:     "local:swarm",
+		Digest:    invitation.Digest(),
+		Person:    person,
+		Role:      wire.RoleOwner,
+		At:        now,
+		ExpiresAt: now.Add(time.Hour),
+	}); err != nil {
 		return err
 	}
-	if _, err := st.Login(ctx, store.Login{Fingerprint: "SHA256:swarm", Key: "swarm", Invitation: invitation.Digest(), Session: p.session.Digest(), At: now, ExpiresAt: now.Add(12 * time.Hour)}); err != nil {
+	if _, err := st.Login(ctx, store.Login{
+		Fingerprint: "SHA256:swarm",
+		Key:         "swarm",
+		Invitation:  invitation.Digest(),
+		Session:     p.session.Digest(),
+		At:          now,
+		ExpiresAt:   now.Add(12 * time.Hour),
+	}); err != nil {
 		return err
 	}
 	p.machines = make([]wire.Credential, n)
@@ -121,7 +135,14 @@ func (p *Plane) Invite(ctx context.Context, n int) error {
 	for i := 0; i < n && err == nil; i++ {
 		now, invitation := time.Now(), secret.New("fi_")
 		p.Invitations = append(p.Invitations, invitation)
-		err = st.Invite(ctx, store.Invitation{Actor: "local:swarm", Digest: invitation.Digest(), Person: fmt.Sprintf("guest-%d", i), Role: wire.RoleMember, At: now, ExpiresAt: now.Add(12 * time.Hour)})
+		err = st.Invite(ctx, store.Invitation{
+			Actor:     "local:swarm",
+			Digest:    invitation.Digest(),
+			Person:    fmt.Sprintf("guest-%d", i),
+			Role:      wire.RoleMember,
+			At:        now,
+			ExpiresAt: now.Add(12 * time.Hour),
+		})
 	}
 	return errors.Join(err, st.Close())
 }
@@ -132,7 +153,8 @@ func (p *Plane) Credentials() []wire.Credential { return p.machines }
 // Start starts the plane and waits until it listens.
 func (p *Plane) Start(ctx context.Context) error {
 	p.log.Reset()
-	p.cmd = exec.Command(p.binary, append([]string{"serve", "--data", p.Dir, "--listen", p.Addr, "--mtls-listen", p.MTLSAddr, "--metrics-listen", p.Metrics}, p.flags...)...)
+	p.cmd = exec.Command(p.binary,
+		append([]string{"serve", "--data", p.Dir, "--listen", p.Addr, "--mtls-listen", p.MTLSAddr, "--metrics-listen", p.Metrics}, p.flags...)...)
 	p.cmd.Env = p.Env
 	p.cmd.Stderr, p.cmd.Stdout = &p.log, &p.log
 	if err := p.cmd.Start(); err != nil {

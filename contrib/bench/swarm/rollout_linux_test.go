@@ -50,7 +50,8 @@ func newRollout(t testing.TB, n, replicas int, interval time.Duration, run func(
 	r := &rollout{TB: t, dir: t.TempDir()}
 	r.ok(programs.Build(r.dir, nil, "fleet", "fleet-host", "planed"))
 	var err error
-	r.plane, err = Prepare(t.Context(), r.dir+"/planed", r.dir+"/data", n, "--test-floor", min(interval/2, 10*time.Second).String(), "--check-interval", interval.String())
+	r.plane, err = Prepare(t.Context(), r.dir+"/planed", r.dir+"/data", n, "--test-floor",
+		min(interval/2, 10*time.Second).String(), "--check-interval", interval.String())
 	r.ok(err)
 	if replicas > 0 {
 		r.startReplicas(replicas)

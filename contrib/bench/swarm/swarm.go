@@ -85,9 +85,14 @@ func Start(p *Plane, o Options) (*Swarm, error) {
 	if !roots.AppendCertsFromPEM([]byte(p.Roots)) {
 		return nil, errors.New("cannot parse the plane's root certificate")
 	}
-	s := &Swarm{options: o, checks: make(chan struct{}, maxChecks), sharing: make(chan struct{}, o.Connections), transport: &http.Transport{TLSClientConfig: planecert.Config(p.URL, p.Roots, roots),
-		MaxConnsPerHost: o.Connections, MaxIdleConnsPerHost: o.Connections, MaxIdleConns: o.Connections, ResponseHeaderTimeout: 15 * time.Second,
-		TLSHandshakeTimeout: 10 * time.Second, DisableCompression: true}}
+	s := &Swarm{
+		options: o,
+		checks:  make(chan struct{}, maxChecks),
+		sharing: make(chan struct{}, o.Connections),
+		transport: &http.Transport{TLSClientConfig: planecert.Config(p.URL, p.Roots, roots),
+			MaxConnsPerHost: o.Connections, MaxIdleConnsPerHost: o.Connections, MaxIdleConns: o.Connections, ResponseHeaderTimeout: 15 * time.Second,
+			TLSHandshakeTimeout: 10 * time.Second, DisableCompression: true},
+	}
 	for _, doc := range p.machines {
 		disk := newFiles()
 		st := credential.Open(disk)
@@ -153,10 +158,14 @@ func (s *Swarm) run(ctx context.Context, m *Machine) {
 			Readiness: &wire.CheckReadiness{Blockers: []wire.Blocker{}}}
 	}, Dial: func(pl credential.Plane, gate *wire.CredentialGate) (check.Plane, error) {
 		return &counted{agent.Over(&network{s: s}, pl, gate), s, m}, nil
-	}, MutualTLS: &check.MutualTLS{Certs: m.Certs, Dial: func(pl credential.Plane, gate *wire.CredentialGate, url string, source func() *tls.Certificate) (check.MutualPlane, error) {
-		c, err := agent.NewMutual(pl, gate, proxy.Setting{}, url, source) // with its own connections, because a connection's client certificate identifies the machine
-		return &counted{c, s, m}, err
-	}}}
+	}, MutualTLS: &check.MutualTLS{
+		Certs: m.Certs,
+		Dial: func(pl credential.Plane, gate *wire.CredentialGate, url string, source func() *tls.Certificate) (check.MutualPlane, error) {
+			c, err := agent.NewMutual(pl, gate, proxy.Setting{},
+				url, source) // with its own connections, because a connection's client certificate identifies the machine
+			return &counted{c, s, m}, err
+		},
+	}}
 	loop.Accepted = func(a *wire.CheckAnswer) { s.accepted(ctx, m, loop, a) }
 	var orders sync.WaitGroup
 	if s.options.Orders != nil {

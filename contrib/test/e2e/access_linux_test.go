@@ -50,7 +50,8 @@ func TestLimitedKeysHaveOnlyWhatTheyWereGiven(t *testing.T) { // R37, R46
 	w.nothing(h, "dana", "pgrep -fx 'sleep 600' >/dev/null || echo not started")
 	removal := w.run("fleet", "team", "rm", "stu")
 	said := removal.out + removal.err
-	if removal.exit != 0 || !strings.Contains(said, "fleet order cancel --running moor/long") || !strings.Contains(said, "moor: removed stu") || strings.Contains(said, "fen: removed") {
+	if removal.exit != 0 || !strings.Contains(said, "fleet order cancel --running moor/long") ||
+		!strings.Contains(said, "moor: removed stu") || strings.Contains(said, "fen: removed") {
 		t.Errorf("want the running order, and a removal only on moor: %s", removal)
 	}
 	w.must("fleet", "order", "cancel", "--running", "moor/long")

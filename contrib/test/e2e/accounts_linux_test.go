@@ -56,7 +56,8 @@ install -d -o root -m 755 /home/kim/.config`)
 	if err := os.WriteFile(config, []byte("IdentityFile "+w.lab.KeyPath()+"\nHost jump\nUser root\nHostName "+h.Addr()+"\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if out := w.must("fleet", "test", "dana@"+h.Addr(), "-F", config, "-J", "jump", "--fingerprint", "jump="+ecdsa, "--fingerprint", ecdsa); strings.Count(out, "jump-host-key") != 1 {
+	if out := w.must("fleet", "test", "dana@"+h.Addr(), "-F", config, "-J", "jump", "--fingerprint",
+		"jump="+ecdsa, "--fingerprint", ecdsa); strings.Count(out, "jump-host-key") != 1 {
 		t.Errorf("want one step for the jump host, got %s", out)
 	}
 	w.must("fleet", with("trust", ecdsa)...)
@@ -90,7 +91,8 @@ printf '[Login]\nKillUserProcesses = yes\n' >/etc/systemd/logind.conf.d/strict.c
 systemctl restart systemd-logind`)
 	w.fails(0, "blocked by login_bound_service", w.installArgs(h, kim, "plain", "--service-manager", "plain")...)
 	probe := func() string {
-		out, err := exec.CommandContext(t.Context(), "ssh", "-F", config, "-o", "StrictHostKeyChecking=no", "-o", "UserKnownHostsFile=/dev/null", kim+"@"+h.Addr(),
+		out, err := exec.CommandContext(t.Context(), "ssh", "-F", config, "-o", "StrictHostKeyChecking=no",
+			"-o", "UserKnownHostsFile=/dev/null", kim+"@"+h.Addr(),
 			"cd .local/share/fleet-agent/*/ && current/agentd-probes --data $PWD").Output()
 		if err != nil {
 			t.Fatal(err)
@@ -118,9 +120,11 @@ echo DefaultLimitNOFILE=1024:4096 >>/etc/systemd/system.conf; systemctl daemon-r
 
 	// Run fleet as in a container: its user ID has no line in /etc/passwd, and its SSH key belongs to root and is
 	// readable through the group.
-	w.sys("sh", "-ec", `cd "$1"; chmod 711 .; mkdir -m 755 pod; cp -R "$2" pod/bin; install -m 440 "$3" pod/key; install -d -o 1000680000 pod/home`, "sh", w.dir, w.bin, w.lab.KeyPath())
+	w.sys("sh", "-ec", `cd "$1"; chmod 711 .; mkdir -m 755 pod; cp -R "$2" pod/bin; install -m 440 "$3" pod/key; install -d -o 1000680000 pod/home`,
+		"sh", w.dir, w.bin, w.lab.KeyPath())
 	pod := filepath.Join(w.dir, "pod")
-	cmd := exec.CommandContext(t.Context(), pod+"/bin/fleet", "plugin", "test", "probe-host", "--host", "dana@"+h.Addr(), "-i", pod+"/key", "--fingerprint", ecdsa)
+	cmd := exec.CommandContext(t.Context(), pod+"/bin/fleet", "plugin", "test",
+		"probe-host", "--host", "dana@"+h.Addr(), "-i", pod+"/key", "--fingerprint", ecdsa)
 	cmd.Dir, cmd.Env = pod, []string{"PATH=/usr/bin:/bin", "HOME=" + pod + "/home", "XDG_RUNTIME_DIR=" + pod + "/home", "FLEET_NO_MUX=1"}
 	cmd.SysProcAttr = &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: 1000680000}}
 	if out, err := cmd.CombinedOutput(); err != nil {

@@ -88,7 +88,8 @@ func (b devBox) discardsBlindKeys() {
 	ask("2")
 	b.ssh.Refuse(false)
 	b.poll("the notice", func() error {
-		if _, after, _ := strings.Cut(window.screen.String(), "Push 2?"); !strings.Contains(after[strings.LastIndex(after, "discarding keys")+1:], "discarded the keys") {
+		if _, after, _ := strings.Cut(window.screen.String(),
+			"Push 2?"); !strings.Contains(after[strings.LastIndex(after, "discarding keys")+1:], "discarded the keys") {
 			return errors.New(after)
 		}
 		return nil

@@ -14,7 +14,8 @@ import (
 // requestSessions returns a shell command that asks an agent for its sessions, with the
 // given token and through `agentd bridge`, and prints the response.
 func requestSessions(agentd, token string) string {
-	return "printf 'GET /v1/sessions HTTP/1.1\\r\\nHost: a\\r\\nAuthorization: Bearer %s\\r\\nConnection: close\\r\\n\\r\\n' '" + token + "' | " + agentd + " bridge"
+	return "printf 'GET /v1/sessions HTTP/1.1\\r\\nHost: a\\r\\nAuthorization: Bearer %s\\r\\nConnection: close\\r\\n\\r\\n' '" +
+		token + "' | " + agentd + " bridge"
 }
 
 // TestSystemScopeSeparatesAccounts installs the agents of two accounts in system scope. The
@@ -73,10 +74,12 @@ func (w *world) checkAccountsSeparated(h *lab.Host, danaDir, erinDir string) { /
 	if modes := w.sh(h, "root", "stat -c '%a %U' "+strings.Join(sockets, " ")+" | sort -u"); modes != "600 dana\n" {
 		t.Errorf("dana's sockets have modes and owners %q", modes)
 	}
-	if abstract := w.sh(h, "root", "grep -E ' @.*(agent|fleet|shim|s_)' /proc/net/unix | grep -v -E '@/?(org|run/systemd|tmp/dbus)' || true"); strings.Contains(abstract, "fleet") || strings.Contains(abstract, "agentd") {
+	if abstract := w.sh(h, "root", "grep -E ' @.*(agent|fleet|shim|s_)' /proc/net/unix | grep -v -E '@/?(org|run/systemd|tmp/dbus)' || true"); strings.Contains(
+		abstract, "fleet") || strings.Contains(abstract, "agentd") {
 		t.Errorf("fleet uses an abstract socket, which every account can reach:\n%s", abstract)
 	}
-	if argv := w.sh(h, "erin", "cat /proc/[0-9]*/cmdline 2>/dev/null | tr '\\0' ' '"); strings.Contains(argv, hidden) || strings.Contains(argv, "fa_") || strings.Contains(argv, "fm_") || strings.Contains(argv, "fs_") {
+	if argv := w.sh(h, "erin", "cat /proc/[0-9]*/cmdline 2>/dev/null | tr '\\0' ' '"); strings.Contains(argv, hidden) ||
+		strings.Contains(argv, "fa_") || strings.Contains(argv, "fm_") || strings.Contains(argv, "fs_") {
 		t.Error("erin reads a secret in the arguments of dana's programs")
 	}
 	if env := w.sh(h, "erin", "cat /proc/[0-9]*/environ 2>/dev/null | tr '\\0' ' '"); strings.Contains(env, hidden) {
@@ -89,14 +92,16 @@ func (w *world) checkAccountsSeparated(h *lab.Host, danaDir, erinDir string) { /
 	if got := w.sh(h, "dana", requestSessions(agentd, token["dana"])); !strings.HasPrefix(got, "HTTP/1.1 200 ") || !strings.Contains(got, s.ID) {
 		t.Fatalf("dana's agent answers dana's token with %q", got)
 	}
-	if got := w.sh(h, "erin", requestSessions(erinAgentd, token["dana"])); !strings.HasPrefix(got, "HTTP/1.1 401 ") || !strings.HasSuffix(got, `{"error":{"code":"unauthorized"}}`+"\n") {
+	if got := w.sh(h, "erin", requestSessions(erinAgentd, token["dana"])); !strings.HasPrefix(got, "HTTP/1.1 401 ") ||
+		!strings.HasSuffix(got, `{"error":{"code":"unauthorized"}}`+"\n") {
 		t.Errorf("erin's agent answers dana's token with %q", got)
 	}
 	if got := w.sh(h, "erin", requestSessions(erinAgentd, token["erin"])); !strings.HasPrefix(got, "HTTP/1.1 200 ") || strings.Contains(got, s.ID) {
 		t.Errorf("erin's agent answers erin's token with %q", got)
 	}
 	run := sockets[0][:strings.LastIndex(sockets[0], "/")]
-	if got := w.sh(h, "erin", requestSessions(erinAgentd, token["dana"])+" --data "+data+" --runtime "+run+" 2>/dev/null || true"); strings.Contains(got, "HTTP/") {
+	if got := w.sh(h, "erin",
+		requestSessions(erinAgentd, token["dana"])+" --data "+data+" --runtime "+run+" 2>/dev/null || true"); strings.Contains(got, "HTTP/") {
 		t.Errorf("erin reached dana's agent with dana's token: %q", got)
 	}
 

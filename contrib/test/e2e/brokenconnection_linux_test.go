@@ -38,7 +38,8 @@ func TestCommandsSurviveBrokenConnection(t *testing.T) { // R32, R34
 	w, h := newWorldWithSharedHost(t)
 	proxy := w.proxyTo(h)
 	_, port, _ := net.SplitHostPort(proxy.Addr())
-	w.must("fleet", append([]string{"install", "dana@" + w.lab.PlaneAddr(), "-p", port, "-i", w.lab.KeyPath(), "--name", "box", "--fingerprint", w.fingerprint(h)},
+	w.must("fleet", append([]string{"install", "dana@" + w.lab.PlaneAddr(),
+		"-p", port, "-i", w.lab.KeyPath(), "--name", "box", "--fingerprint", w.fingerprint(h)},
 		w.sshConfig("")...)...)
 	w.sshConfig("ServerAliveInterval 1\nServerAliveCountMax 3\n") // only now, because an install fails if a keepalive is late
 	w.startMux()

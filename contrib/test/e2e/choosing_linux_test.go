@@ -47,7 +47,8 @@ func TestManyMachinesAreGroupedAndHungOneIsEnded(t *testing.T) {
 	// On a busy computer, the limit can end before the command has started.
 	w.poll("the time limit", func() error {
 		r := w.run("fleet", "exec", "web-10,web-2", "--timeout", "3s", "--", "sh", "-c", `[ $USER = dana ] || { trap "" TERM; echo hung; sleep 999; }`)
-		if r.exit != 3 || r.out != "web-10: hung\n" || !strings.Contains(r.err, "web-10: the command was stopped after 3s") || !strings.Contains(r.err, "failed: web-10\n") {
+		if r.exit != 3 || r.out != "web-10: hung\n" || !strings.Contains(r.err, "web-10: the command was stopped after 3s") ||
+			!strings.Contains(r.err, "failed: web-10\n") {
 			w.sh(h, "erin", "pkill -KILL -u erin -x sleep; true")
 			return fmt.Errorf("%s", r)
 		}

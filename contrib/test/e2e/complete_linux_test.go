@@ -96,9 +96,10 @@ func TestCompletionInRealShells(t *testing.T) {
 		}
 	}
 	for name, text := range map[string]string{
-		"last.sh":                             `for word; do :; done; printf 'WORD[%s]END\n' "$word"`,
-		".bashrc":                             `eval "$(fleet completion bash)"; PS1='` + shellPrompt + `'`,
-		".zshrc":                              `fpath=(~/.zsh $fpath); autoload compinit; compinit -u -D; bindkey -e; setopt interactive_comments; PS1='` + shellPrompt + `'`,
+		"last.sh": `for word; do :; done; printf 'WORD[%s]END\n' "$word"`,
+		".bashrc": `eval "$(fleet completion bash)"; PS1='` + shellPrompt + `'`,
+		".zshrc": `fpath=(~/.zsh $fpath); autoload compinit; compinit -u -D; bindkey -e; setopt interactive_comments; PS1='` +
+			shellPrompt + `'`,
 		".zsh/_fleet":                         w.must("fleet", "completion", "zsh"),
 		".config/fish/config.fish":            `function fish_prompt; echo '` + shellPrompt + `'; end`,
 		".config/fish/completions/fleet.fish": w.must("fleet", "completion", "fish"),

@@ -20,7 +20,8 @@ func (w *world) followsDailyGuides(h *lab.Host, names []string) {
 
 	monitoring := w.guide("monitoring", "fleet web ", "# ", "kiosk-3", "box", "kiosk-7", "box", "laptop-7", "box", "laptop-8", "other",
 		"role=kiosk", "env=prod", "customer=b", "env=prod")
-	for _, heading := range []string{introduction, "Find out what runs where", "Watch your own application", "See what happened last month", "Machines that sleep"} {
+	for _, heading := range []string{introduction, "Find out what runs where",
+		"Watch your own application", "See what happened last month", "Machines that sleep"} {
 		w.typesSection(monitoring, heading)
 	}
 	w.typesSection(w.guide("scripts"), introduction)

@@ -260,7 +260,8 @@ func TestDepotBringsOutputWithoutSSH(t *testing.T) { // R39
 	})
 	t.Run("depot down and reboot", func(t *testing.T) {
 		w := w.as(t)
-		w.must("fleet", "run", "kiosk", "--id", "later", "--detach", "--fetch", "kept", "--", "sh", "-c", "until rm go 2>/dev/null; do sleep 0.1; done; echo survived | tee kept")
+		w.must("fleet", "run", "kiosk", "--id", "later", "--detach", "--fetch", "kept", "--", "sh", "-c",
+			"until rm go 2>/dev/null; do sleep 0.1; done; echo survived | tee kept")
 		stop()
 		w.sh(h, "dana", "touch go")
 		w.must("fleet", "order", "wait", "later")

@@ -100,7 +100,13 @@ func (w *world) startS3(weed string) depot.Location {
 	})
 	transport := &http.Transport{TLSClientConfig: &tls.Config{InsecureSkipVerify: true}}
 	defer transport.CloseIdleConnections()
-	admin, err := minio.New(address, &minio.Options{Creds: credentials.NewStaticV4(s3AccessKey, s3SecretKey, ""), Secure: true, Region: "us-east-1", Transport: transport, MaxRetries: 1})
+	admin, err := minio.New(address, &minio.Options{
+		Creds:      credentials.NewStaticV4(s3AccessKey, s3SecretKey, ""),
+		Secure:     true,
+		Region:     "us-east-1",
+		Transport:  transport,
+		MaxRetries: 1,
+	})
 	if err != nil {
 		w.t.Fatal(err)
 	}

@@ -28,7 +28,8 @@ func TestEntryForOneTimeKeyOutlastsReboot(t *testing.T) { // R47, R51
 	w.saveScript("secrets/kiosk", "pin-4711\n")
 	deploy := w.saveScript("deploy.sh", `until [ -e ~/joined ]; do sleep 0.1; done; touch /tmp/before-reboot; cp "$FLEET_EACH" ~/before`)
 	healthy := w.saveScript("healthy.sh", `test ! -e /tmp/before-reboot && cp "$FLEET_EACH" ~/after`)
-	w.must("fleet", "run", "kiosk", "--id", "setup", "--detach", "--each", w.dir+"/secrets", "--with-each", "--script", deploy, "--reboot", "--soak", "0", "--verify", healthy)
+	w.must("fleet", "run", "kiosk", "--id", "setup", "--detach", "--each", w.dir+"/secrets",
+		"--with-each", "--script", deploy, "--reboot", "--soak", "0", "--verify", healthy)
 
 	if err := kiosk.h.Put("dana", filepath.Join(w.dir, "fleet-join.sh"), "fleet-join.sh", 0o600); err != nil {
 		t.Fatal(err)

@@ -26,7 +26,11 @@ func (w *world) carry(h *lab.Host, account string) {
 		w.t.Fatal(err)
 	}
 	w.sh(h, account, "mkdir -p ~/bundle && cat > ~/signers <<'X'\n"+string(signer)+"\nX")
-	for from, to := range map[string]string{base + ".tar.gz": "a.tar.gz", base + ".json": "bundle/manifest.json", base + ".json.sig": "bundle/manifest.json.sig"} {
+	for from, to := range map[string]string{
+		base + ".tar.gz":   "a.tar.gz",
+		base + ".json":     "bundle/manifest.json",
+		base + ".json.sig": "bundle/manifest.json.sig",
+	} {
 		if err := h.Put(account, from, to, 0o644); err != nil {
 			w.t.Fatal(err)
 		}
@@ -49,7 +53,8 @@ func (w *world) enrollAfter(script string, h *lab.Host, account string, flags ..
 	e := &enrolling{done: make(chan error, 1)}
 	go func() { // this goroutine ends with the command: after ten minutes at the latest, or when the host stops
 		out, err := h.Exec(w.t.Context(), account, "sh", "-c",
-			script+"; exec ~/bundle/agentd enroll --plane "+w.url+" --ca-pin "+w.pin+" --artifact-signers ~/signers --jsonl "+strings.Join(flags, " ")+" > ~/enroll.out 2> ~/enroll.err")
+			script+"; exec ~/bundle/agentd enroll --plane "+w.url+" --ca-pin "+w.pin+
+				" --artifact-signers ~/signers --jsonl "+strings.Join(flags, " ")+" > ~/enroll.out 2> ~/enroll.err")
 		if err != nil {
 			err = fmt.Errorf("%w: %s", err, out)
 		}
@@ -88,9 +93,11 @@ func TestEnrollByCode(t *testing.T) { // R7, R8, R29
 		"does not match the signed manifest": "altered/agentd enroll --plane " + w.url + " --ca-pin " + w.pin + " --artifact-signers signers",
 		"not trusted":                        "bundle/agentd enroll --plane " + w.url + " --ca-pin " + w.pin + " --artifact-signers other.pub",
 		"--artifact-signers":                 "bundle/agentd enroll --plane " + w.url + " --ca-pin " + w.pin,
-		"pinned root":                        "bundle/agentd enroll --plane " + w.url + " --ca-pin sha256:" + strings.Repeat("0", 64) + " --artifact-signers signers",
+		"pinned root": "bundle/agentd enroll --plane " + w.url +
+			" --ca-pin sha256:" + strings.Repeat("0", 64) + " --artifact-signers signers",
 	} {
-		if out := w.sh(h, "dana", "cd && if "+cmd+" 2>&1; then echo SUCCEEDED; fi"); !strings.Contains(out, words) || strings.Contains(out, "SUCCEEDED") || strings.Contains(out, "approve") {
+		if out := w.sh(h, "dana", "cd && if "+cmd+" 2>&1; then echo SUCCEEDED; fi"); !strings.Contains(out, words) ||
+			strings.Contains(out, "SUCCEEDED") || strings.Contains(out, "approve") {
 			t.Errorf("want an error with %q and no code, got %s", words, out)
 		}
 	}
@@ -120,7 +127,8 @@ func TestEnrollByCode(t *testing.T) { // R7, R8, R29
 	doc = w.enrollStatus(h, "dana", "waiting")
 	w.fails(5, "no machine with this code is waiting", "approve", first.Code, "--yes")
 	r := w.run("fleet", "approve", doc.Code, "--yes", "--name", "box", "--label", "env=prod")
-	if r.exit != 0 || !strings.Contains(r.out, "belongs to dana") || !strings.Contains(r.err, "none of which is verified") || !strings.Contains(r.err, "account   dana") {
+	if r.exit != 0 || !strings.Contains(r.out, "belongs to dana") ||
+		!strings.Contains(r.err, "none of which is verified") || !strings.Contains(r.err, "account   dana") {
 		t.Fatalf("want exit 0, the account and a warning that the facts are not verified, got %s", r)
 	}
 	if err := <-e.done; err != nil {
@@ -147,7 +155,8 @@ func TestEnrollByCode(t *testing.T) { // R7, R8, R29
 	}
 	// The audit log names the person who approved, and the account that the machine
 	// reported.
-	if out := w.must("fleet", "audit", "--jsonl"); !strings.Contains(out, `"enroll.approve"`) || !strings.Contains(out, `"said_account":"dana"`) || !strings.Contains(out, `"enroll.deny"`) {
+	if out := w.must("fleet", "audit", "--jsonl"); !strings.Contains(out, `"enroll.approve"`) ||
+		!strings.Contains(out, `"said_account":"dana"`) || !strings.Contains(out, `"enroll.deny"`) {
 		t.Errorf("want the approval and the denial in the audit log, got %s", out)
 	}
 

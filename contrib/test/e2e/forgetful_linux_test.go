@@ -44,7 +44,8 @@ mount -t overlay ram -o lowerdir=`+systemData+`,upperdir=/run/ram/u,workdir=/run
 
 	generation := w.show("kiosk").Credential.Generation
 	w.fails(9, "it would be locked out after its next boot", "rotate", "kiosk")
-	if r := w.run("fleet", "signers", "add", "kiosk", "--key", w.saveScript("ira.pub", public)); r.exit == 0 || !strings.Contains(r.err, "would be lost at the next reboot") {
+	if r := w.run("fleet", "signers", "add", "kiosk", "--key", w.saveScript("ira.pub", public)); r.exit == 0 ||
+		!strings.Contains(r.err, "would be lost at the next reboot") {
 		t.Errorf("adding a signer: %s", r)
 	}
 	w.fails(9, "would be lost at the next reboot", "rollback", "kiosk")

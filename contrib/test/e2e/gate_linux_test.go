@@ -104,7 +104,8 @@ func TestGateRotation(t *testing.T) { // R26
 		if err := json.Unmarshal([]byte(w.must("fleet", "rotate", "gate", "--status", "--json")), &doc); err != nil {
 			return err
 		}
-		if doc.State != wire.RotationRunning || doc.Step != wire.StepRoll || doc.From != 1 || doc.To != 2 || len(doc.Stragglers) != 1 || doc.Stragglers[0].Name != "asleep" {
+		if doc.State != wire.RotationRunning || doc.Step != wire.StepRoll || doc.From != 1 ||
+			doc.To != 2 || len(doc.Stragglers) != 1 || doc.Stragglers[0].Name != "asleep" {
 			return fmt.Errorf("%+v", doc)
 		}
 		return nil
@@ -132,7 +133,8 @@ func TestGateRotation(t *testing.T) { // R26
 	enrolled := w.host(lab.HostSpec{Name: "h3"})
 	w.carry(enrolled, "dana")
 	w.sh(enrolled, "dana", "umask 077; cat > ~/gate <<'X'\n"+w.token(file).Line()+"X")
-	if out := w.sh(enrolled, "dana", "~/bundle/agentd enroll --plane "+w.url+" --ca-pin "+w.pin+" --artifact-signers ~/signers 2>&1; true"); !strings.Contains(out, "--gate-token-file") {
+	if out := w.sh(enrolled, "dana", "~/bundle/agentd enroll --plane "+w.url+" --ca-pin "+w.pin+
+		" --artifact-signers ~/signers 2>&1; true"); !strings.Contains(out, "--gate-token-file") {
 		t.Errorf("agentd enroll without a gate token: %s", out)
 	}
 	e := w.enroll(enrolled, "dana", "--gate-token-file ~/gate")
@@ -146,7 +148,8 @@ func TestGateRotation(t *testing.T) { // R26
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := json.Unmarshal([]byte(w.must("fleet", "drill", "rotate", "--json", "--timeout", longTimeout)), &doc); err != nil || doc.State != wire.RotationDrilled || doc.Version != 2 || len(doc.Missed) != 0 {
+	if err := json.Unmarshal([]byte(w.must("fleet", "drill", "rotate", "--json", "--timeout", longTimeout)), &doc); err != nil ||
+		doc.State != wire.RotationDrilled || doc.Version != 2 || len(doc.Missed) != 0 {
 		t.Errorf("the drill ended as %+v, %v", doc, err)
 	}
 	holds("awake", awake, 2)

@@ -94,7 +94,8 @@ func (w *world) gaveUpOnCopy(said string, began time.Time) bool {
 func (w imageWorld) flash(name, serial string) *lab.Host {
 	h := w.host(lab.HostSpec{Name: name, NetAdmin: true})
 	w.sys("sh", "-c", `cd "$0" && cp -a --parents opt/fleet-join.sh var/lib/fleet-join etc/systemd/system/fleet-* \
-		etc/systemd/system-preset/00-fleet-* etc/systemd/system/multi-user.target.wants/fleet-* "$1" && echo "$2" >"$1/etc/serial"`, w.builder.Root(), h.Root(), serial)
+		etc/systemd/system-preset/00-fleet-* etc/systemd/system/multi-user.target.wants/fleet-* "$1" && echo "$2" >"$1/etc/serial"`,
+		w.builder.Root(), h.Root(), serial)
 	return h
 }
 
@@ -203,7 +204,8 @@ func TestCopiesOfImageJoinAndRunRelease(t *testing.T) { // R7, R49
 	mend()
 	w.awaitWaiting("00:1b:44:11:3a:b7", "SN-1", "sn-2")
 
-	devices := w.file("devices.csv", "\ufeffSerial Number;Name;label.role\r\nSN-1;kiosk-1;kiosk\r\nSN-2;kiosk-2;kiosk\r\n00:1B:44:11:3A:B7;kiosk-3;kiosk\r\nSN-4;kiosk-4;kiosk\r\n")
+	devices := w.file("devices.csv",
+		"\ufeffSerial Number;Name;label.role\r\nSN-1;kiosk-1;kiosk\r\nSN-2;kiosk-2;kiosk\r\n00:1B:44:11:3A:B7;kiosk-3;kiosk\r\nSN-4;kiosk-4;kiosk\r\n")
 	w.fails(2, "--yes", "approve", "--from", devices)
 	imageWorld{world: mo.world}.approves("--from", devices)
 	w.logs(w.release()...)
@@ -301,7 +303,8 @@ func TestAdmissionOutlastsFirstBoot(t *testing.T) { // R7
 	mend()
 	w.awaitErased(root.h)
 
-	if said := w.logs("run", "-l", "role=kiosk", "--verify", w.file("healthy.sh", "true"), "--", "touch", "/etc/ran"); !strings.Contains(said, "not used their admission yet: kiosk-2") {
+	if said := w.logs("run", "-l", "role=kiosk", "--verify", w.file("healthy.sh", "true"),
+		"--", "touch", "/etc/ran"); !strings.Contains(said, "not used their admission yet: kiosk-2") {
 		t.Errorf("want a note on kiosk-2, got\n%s", said)
 	}
 	root.types("stat -c %a /etc/ran", 0, "644")
@@ -380,7 +383,8 @@ func TestImageWithOpenRC(t *testing.T) { // R7, R29
 	}})
 	w.check(h.Put("root", w.dir+"/fleet-join.sh", "/opt/fleet-join.sh", 0o600))
 	// The chroot has no /proc and no /run, like that of a tool that builds images.
-	w.sh(h, "root", `unshare -m sh -ec 'mount --bind / /mnt; mount --rbind /dev /mnt/dev; chroot /mnt sh /opt/fleet-join.sh --at-boot --serial-command "echo SN-1"'`)
+	w.sh(h, "root",
+		`unshare -m sh -ec 'mount --bind / /mnt; mount --rbind /dev /mnt/dev; chroot /mnt sh /opt/fleet-join.sh --at-boot --serial-command "echo SN-1"'`)
 	w.check(h.PowerCut(t.Context()))
 	w.check(h.Start(t.Context()))
 	w.approves(w.awaitWaiting("SN-1")[0])

@@ -240,7 +240,8 @@ func TestInstallOnManyHosts(t *testing.T) {
 	w := newWorld(t)
 	h := w.host(lab.HostSpec{Accounts: []lab.Account{{Name: "dana"}, {Name: "eve"}}})
 	fp := w.fingerprint(h)
-	list := fmt.Sprintf("# ours\ndana@%[1]s fingerprint=%[2]s name=one label.env=a\neve@%[1]s fingerprint=%[2]s name=two\nnobody@%[1]s fingerprint=%[2]s\n", h.Addr(), fp)
+	list := fmt.Sprintf("# ours\ndana@%[1]s fingerprint=%[2]s name=one label.env=a\neve@%[1]s fingerprint=%[2]s name=two\nnobody@%[1]s fingerprint=%[2]s\n",
+		h.Addr(), fp)
 	hosts := []string{"install", "--hosts", "-", "-i", w.lab.KeyPath()}
 	r := w.input(list, "fleet", append(hosts, "--dry-run", "--json")...)
 	if r.exit != 0 || strings.Count(r.out, `"dry_run"`) != 3 || len(w.machines()) != 0 {
@@ -268,7 +269,8 @@ func TestInstallOnManyHosts(t *testing.T) {
 	if labels := w.show("one").Labels; labels["env"] != "b" || labels["rack"] != "7" {
 		t.Errorf("want the edited labels, got %v: %s", labels, r)
 	}
-	if err := json.Unmarshal([]byte(r.out), &doc); err != nil || r.exit != 3 || doc.Schema != wire.SchemaResults || doc.OK != 2 || doc.Failed != 1 || len(doc.Results) != 3 || doc.Results[0].Document == nil {
+	if err := json.Unmarshal([]byte(r.out), &doc); err != nil || r.exit != 3 || doc.Schema != wire.SchemaResults ||
+		doc.OK != 2 || doc.Failed != 1 || len(doc.Results) != 3 || doc.Results[0].Document == nil {
 		t.Errorf("want exit 3 and a document with two successes and one failure, got %v: %s", err, r)
 	}
 	// At a terminal, the output is text.
@@ -284,7 +286,8 @@ func TestInstallOnManyHosts(t *testing.T) {
 	c.Run()
 	tty.Close()
 	w.screen(&screen, "2 ok, 1 failed")
-	if out := screen.String(); strings.Contains(out, "{") || !strings.Contains(out, "dana@"+h.Addr()+"  present; changed label.env=a (was b); keeps the labels rack") {
+	if out := screen.String(); strings.Contains(out, "{") ||
+		!strings.Contains(out, "dana@"+h.Addr()+"  present; changed label.env=a (was b); keeps the labels rack") {
 		t.Errorf("want text without JSON, got %s", out)
 	}
 	if n := len(w.machines()); n != 2 {
@@ -303,7 +306,8 @@ func TestInstallOnManyHosts(t *testing.T) {
 		t.Errorf("want the text that the machine runs this version, got %s", r)
 	}
 	var stopped wire.AgentStatus
-	if err := json.Unmarshal([]byte(w.sh(h, "dana", `"$(echo .local/share/fleet-agent/*/current)/agentd" stop --json`)), &stopped); err != nil || stopped.State != "stopped" || stopped.Version == "" {
+	if err := json.Unmarshal([]byte(w.sh(h, "dana", `"$(echo .local/share/fleet-agent/*/current)/agentd" stop --json`)),
+		&stopped); err != nil || stopped.State != "stopped" || stopped.Version == "" {
 		t.Errorf("want the state stopped and a version, got %+v %v", stopped, err)
 	}
 	r = w.input("a b=c\n", "fleet", "install", "--hosts", "-")

@@ -106,7 +106,11 @@ Host *
 	}
 	screen, exit := asked("yes", "yes", "yes")
 	at := -1
-	for _, place := range []string{"jump host " + h.Addr(), "jump host " + h.Addr() + " via " + h.Addr(), "host key of " + h.Addr() + " via " + h.Addr() + "," + h.Addr()} {
+	for _, place := range []string{
+		"jump host " + h.Addr(),
+		"jump host " + h.Addr() + " via " + h.Addr(),
+		"host key of " + h.Addr() + " via " + h.Addr() + "," + h.Addr(),
+	} {
 		i := strings.Index(screen, place)
 		if i <= at {
 			t.Errorf("%q is missing or out of order: %s", place, screen)

@@ -100,9 +100,11 @@ Host box
 		t.Errorf("want the --fingerprint flag for the bastion, got %s", r)
 	}
 	w.fails(6, "jump host "+bastion.Addr(), append([]string{"install", "box", "--name", "box", "--fingerprint", w.fingerprint(box)}, config...)...)
-	w.fails(6, "does not match --fingerprint", append([]string{"install", "box", "--name", "box", "--fingerprint", "bastion=" + w.fingerprint(box)}, config...)...)
+	w.fails(6, "does not match --fingerprint",
+		append([]string{"install", "box", "--name", "box", "--fingerprint", "bastion=" + w.fingerprint(box)}, config...)...)
 	if said := w.sh(bastion, "root", "journalctl --no-pager -q | grep -ciE 'accepted|userauth|invalid user' || true"); strings.TrimSpace(said) != "0" {
-		t.Errorf("fleet logged in to an unconfirmed jump host: %s", w.sh(bastion, "root", "journalctl --no-pager -q | grep -iE 'accepted|userauth|invalid user'"))
+		t.Errorf("fleet logged in to an unconfirmed jump host: %s",
+			w.sh(bastion, "root", "journalctl --no-pager -q | grep -iE 'accepted|userauth|invalid user'"))
 	}
 	w.fails(2, "does not go through nowhere", append([]string{"install", "box", "--fingerprint", "nowhere=" + w.fingerprint(box)}, config...)...)
 
@@ -202,9 +204,22 @@ func TestJumpHostsWithDifferentLogins(t *testing.T) { // R2, R32
 	w := newWorld(t)
 	key1, public1 := w.newKey("k1")
 	key2, public2 := w.newKey("k2")
-	first := w.host(lab.HostSpec{Name: "first", Accounts: []lab.Account{{Name: "jay"}}, NoLabKey: true, AuthorizedKeys: []string{public1}, SSHDConfig: "MaxAuthTries 2"})
-	second := w.host(lab.HostSpec{Name: "second", Accounts: []lab.Account{{Name: "kay"}}, NoLabKey: true, AuthorizedKeys: []string{public2}, SSHDConfig: "Port 2022",
-		Hidden: true, From: []string{"first"}})
+	first := w.host(lab.HostSpec{
+		Name:           "first",
+		Accounts:       []lab.Account{{Name: "jay"}},
+		NoLabKey:       true,
+		AuthorizedKeys: []string{public1},
+		SSHDConfig:     "MaxAuthTries 2",
+	})
+	second := w.host(lab.HostSpec{
+		Name:           "second",
+		Accounts:       []lab.Account{{Name: "kay"}},
+		NoLabKey:       true,
+		AuthorizedKeys: []string{public2},
+		SSHDConfig:     "Port 2022",
+		Hidden:         true,
+		From:           []string{"first"},
+	})
 	box := w.host(lab.HostSpec{Name: "box", Hidden: true, From: []string{"second"}})
 	agent := w.agent("second", key2)
 	if err := os.Remove(key2); err != nil { // now only the ssh-agent has the key
@@ -305,7 +320,8 @@ func TestInstallThroughProxyCommand(t *testing.T) { // R2, R41
 		t.Errorf("want a pin for the box behind the ProxyCommand, got %s", out)
 	}
 	command := fmt.Sprintf(`bash -c 'exec 3<>/dev/tcp/%s/22; cat <&3 & cat >&3'`, bastion.Addr())
-	if r := w.run("fleet", "test", "jay@"+bastion.Addr(), "-i", w.lab.KeyPath(), "-o", "ProxyCommand="+command); !strings.Contains(r.out, "connect          ok") {
+	if r := w.run("fleet", "test", "jay@"+bastion.Addr(), "-i", w.lab.KeyPath(), "-o",
+		"ProxyCommand="+command); !strings.Contains(r.out, "connect          ok") {
 		t.Errorf("a shell as ProxyCommand: want a connection, got %s", r)
 	}
 	for what, c := range map[string]struct{ command, words string }{
@@ -329,7 +345,8 @@ func TestInstallThroughProxyCommand(t *testing.T) { // R2, R41
 	// connection.
 	w.must("fleet", "uninstall", "box")
 	talks := filepath.Join(w.dir, "talks")
-	script := "#!/bin/sh\necho a word of the program >&2\ntest ! -e " + w.dir + "/down || exit 3\nexec " + strings.NewReplacer("%h", "$1", "%p", "$2").Replace(ssh) + "\n"
+	script := "#!/bin/sh\necho a word of the program >&2\ntest ! -e " + w.dir +
+		"/down || exit 3\nexec " + strings.NewReplacer("%h", "$1", "%p", "$2").Replace(ssh) + "\n"
 	if err := os.WriteFile(talks, []byte(script), 0o700); err != nil {
 		t.Fatal(err)
 	}

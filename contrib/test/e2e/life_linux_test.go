@@ -29,7 +29,8 @@ func TestLifeOfAMachine(t *testing.T) { // R5, R6, R12, R29
 	w := newWorld(t)
 	h := w.host(lab.HostSpec{})
 	doc := w.install(h, "dana", "box", "--label", "env=prod")
-	if doc.Matched != (wire.Matched{Account: true, HostKey: true, PlaneRow: true}) || len(doc.Steps) != 10 || doc.Machine.Presence != wire.Present || !doc.Artifact.Sent {
+	if doc.Matched != (wire.Matched{Account: true, HostKey: true, PlaneRow: true}) ||
+		len(doc.Steps) != 10 || doc.Machine.Presence != wire.Present || !doc.Artifact.Sent {
 		t.Fatalf("want a complete match, ten steps, an uploaded artifact and a present machine, got %+v", doc)
 	}
 	if m := w.show("box"); m.Labels["env"] != "prod" || m.Agent.ServiceManager != "systemd" || m.Agent.Scope != "user" {
@@ -84,7 +85,8 @@ func TestLifeOfAMachine(t *testing.T) { // R5, R6, R12, R29
 		here(`mkdir -p 'from/a b/empty'; head -c 9000001 /dev/urandom >from/large; printf x >"from/a b/$(printf '\377')"
 			ln -s ../large 'from/a b/link'; chmod 640 from/large; touch -d '2001-02-03 04:05:06.789' from/large 'from/a b'`)
 		w.must("fleet", "cp", "-r", dir+"/from", "box:copied")
-		if out := w.sh(h, "dana", "stat -c '%a %U %s %y' copied/large; readlink 'copied/a b/link'"); !strings.HasPrefix(out, "640 dana 9000001 2001-02-03 ") || !strings.HasSuffix(out, "\n../large\n") {
+		if out := w.sh(h, "dana", "stat -c '%a %U %s %y' copied/large; readlink 'copied/a b/link'"); !strings.HasPrefix(out, "640 dana 9000001 2001-02-03 ") ||
+			!strings.HasSuffix(out, "\n../large\n") {
 			t.Errorf("want the mode, the time and the link of the original, got %q", out)
 		}
 		w.must("fleet", "cp", "-r", "box:copied", dir+"/back")
@@ -214,18 +216,21 @@ func TestLifeOfAMachine(t *testing.T) { // R5, R6, R12, R29
 		w.sh(h, "dana", "git init -q --bare -b main repo.git && git clone -q repo.git seed 2>/dev/null && cd seed && echo one >file && git add file && "+
 			"git -c user.name=d -c user.email=d@x commit -q -m one && git push -q origin HEAD:main && cd .. && rm -rf seed")
 		script, env := filepath.Join(w.dir, "prepare"), filepath.Join(w.dir, "env")
-		if err := os.WriteFile(script, []byte("echo \"$FLEET_WORKSPACE $FLEET_BRANCH $SECRET\" >>../prepared\n[ ! -e stop ] || { echo there is a stop >&2; exit 3; }\n"), 0o600); err != nil {
+		if err := os.WriteFile(script, []byte(
+			"echo \"$FLEET_WORKSPACE $FLEET_BRANCH $SECRET\" >>../prepared\n[ ! -e stop ] || { echo there is a stop >&2; exit 3; }\n"), 0o600); err != nil {
 			t.Fatal(err)
 		}
 		if err := os.WriteFile(env, []byte("SECRET=s3cret\n"), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		path := strings.TrimSpace(w.must("fleet", "workspace", "create", "box", "task", "--repo", "/home/dana/repo.git#mine", "--root", "~/tasks", "--prepare", script))
+		path := strings.TrimSpace(w.must("fleet", "workspace", "create", "box", "task", "--repo", "/home/dana/repo.git#mine",
+			"--root", "~/tasks", "--prepare", script))
 		if path != "/home/dana/tasks/task" {
 			t.Errorf("want /home/dana/tasks/task, got %s", path)
 		}
 		in := []string{"exec", "-w", "task", "--env-file", env, "box", "--"}
-		if r := w.run("fleet", append(in, "sh", "-c", "pwd; cat file; git branch --show-current; echo $FLEET_WORKSPACE; echo more >>file")...); r.out != path+"\none\nmine\ntask\n" {
+		if r := w.run("fleet", append(in, "sh", "-c",
+			"pwd; cat file; git branch --show-current; echo $FLEET_WORKSPACE; echo more >>file")...); r.out != path+"\none\nmine\ntask\n" {
 			t.Errorf("want the workspace, its file and its branch, got %s", r)
 		}
 		w.must("fleet", append(in, "grep", "-q", "more", "file")...)
@@ -278,7 +283,9 @@ func TestLifeOfAMachine(t *testing.T) { // R5, R6, R12, R29
 	t.Run("the loopback port is open only with --listen", func(t *testing.T) { // R24, R31
 		agentd := dataGlob + "/current/agentd"
 		ask := func(account, token string) string {
-			return w.sh(h, account, "bash -c 'exec 3<>/dev/tcp/127.0.0.1/7750 && printf \"GET /v1/status HTTP/1.1\\r\\nHost: localhost\\r\\nConnection: close\\r\\nAuthorization: Bearer %s\\r\\n\\r\\n\" "+token+" >&3 && cat <&3' 2>/dev/null || echo refused")
+			return w.sh(h, account,
+				"bash -c 'exec 3<>/dev/tcp/127.0.0.1/7750 && printf \"GET /v1/status HTTP/1.1\\r\\nHost: localhost\\r\\nConnection: close\\r\\nAuthorization: Bearer %s\\r\\n\\r\\n\" "+
+					token+" >&3 && cat <&3' 2>/dev/null || echo refused")
 		}
 		if got := ask("dana", "x"); !strings.Contains(got, "refused") {
 			t.Errorf("without --listen: want a refused connection, got %q", got)

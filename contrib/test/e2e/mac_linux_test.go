@@ -101,6 +101,7 @@ go build -o "$0/.cache/demo/" ../../demo/terminal ../lab/cmd/loopback && chown -
 		if strings.HasPrefix(said, "FAILED") || !strings.Contains(said, "launchd") || !strings.Contains(said, "$ fleet rollback box") {
 			t.Fatalf("in %s scope: %s", scope, said)
 		}
-		w.nothing(h, "dana", "ls -d "+dataGlob+" /tmp/fleet-demo-* ~/Library/LaunchAgents/* /Library/LaunchDaemons/* 2>/dev/null; pgrep -a -u $(id -u) 'agentd|planed'")
+		w.nothing(h, "dana",
+			"ls -d "+dataGlob+" /tmp/fleet-demo-* ~/Library/LaunchAgents/* /Library/LaunchDaemons/* 2>/dev/null; pgrep -a -u $(id -u) 'agentd|planed'")
 	}
 }

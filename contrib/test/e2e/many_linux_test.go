@@ -86,13 +86,15 @@ func TestCommandsOnManyMachines(t *testing.T) {
 	})
 
 	t.Run("a failure does not hide other results", func(t *testing.T) {
-		r := w.fails(3, "box-2: exit status 4\nfailed: box-2\nto retry on these machines: fleet exec box-2 ", "exec", "--all", "--parallel", "1", "--", "sh", "-c", "echo here; test $(id -un) = dana || exit 4")
+		r := w.fails(3, "box-2: exit status 4\nfailed: box-2\nto retry on these machines: fleet exec box-2 ",
+			"exec", "--all", "--parallel", "1", "--", "sh", "-c", "echo here; test $(id -un) = dana || exit 4")
 		if r.out != "box-1: here\nbox-2: here\n" {
 			t.Errorf("want the output of both machines, got %s", r)
 		}
 		r = w.fails(3, "", "exec", "--all", "--jsonl", "--", "sh", "-c", `printf '\377\000%s' $(id -un); test $(id -un) = dana || exit 4`)
 		m := parseMany(t, r.out)
-		if m.sum.OK != 1 || m.sum.Failed != 1 || !m.results["box-1"].OK || m.results["box-2"].Exit != 4 || m.results["box-2"].Error != nil || len(m.outputs) != 2 {
+		if m.sum.OK != 1 || m.sum.Failed != 1 || !m.results["box-1"].OK ||
+			m.results["box-2"].Exit != 4 || m.results["box-2"].Error != nil || len(m.outputs) != 2 {
 			t.Errorf("want one success, one failure with exit 4 and two outputs, got %s", r)
 		}
 		for _, o := range m.outputs {
@@ -101,7 +103,8 @@ func TestCommandsOnManyMachines(t *testing.T) {
 				t.Errorf("want the exact bytes in base64, got %+v", o)
 			}
 		}
-		if r := w.run("fleet", "exec", "--jsonl", "box-2", "--", "sh", "-c", "exit 9"); r.exit != 9 || strings.Count(r.out, "\n") != 1 || !strings.Contains(r.out, `"name":"box-2","ok":false,"exit":9,"error":null,"machine_id":`) {
+		if r := w.run("fleet", "exec", "--jsonl", "box-2", "--", "sh", "-c", "exit 9"); r.exit != 9 || strings.Count(r.out, "\n") != 1 ||
+			!strings.Contains(r.out, `"name":"box-2","ok":false,"exit":9,"error":null,"machine_id":`) {
 			t.Errorf("want exit 9 and one line with the result, got %s", r)
 		}
 	})
@@ -125,9 +128,19 @@ func TestCommandsOnManyMachines(t *testing.T) {
 
 	t.Run("a dry run connects to no machine", func(t *testing.T) {
 		before := accepted()
-		for _, c := range []string{"exec --all --dry-run -- false", "stop --all --dry-run", "update --all --dry-run", "uninstall --all --dry-run",
-			"uninstall box-1 box-2 --dry-run", "delete --all --dry-run", "label --all --dry-run env=test", "logs --all -f --dry-run --parallel 1", "drain -l env=prod --dry-run"} {
-			if r := w.run("fleet", strings.Fields(c)...); r.exit != 0 || strings.Count(r.out, "  would ") != 2 || !strings.Contains(r.err, "dry run, nothing was done: 2 ok, 0 failed\n") {
+		for _, c := range []string{
+			"exec --all --dry-run -- false",
+			"stop --all --dry-run",
+			"update --all --dry-run",
+			"uninstall --all --dry-run",
+			"uninstall box-1 box-2 --dry-run",
+			"delete --all --dry-run",
+			"label --all --dry-run env=test",
+			"logs --all -f --dry-run --parallel 1",
+			"drain -l env=prod --dry-run",
+		} {
+			if r := w.run("fleet", strings.Fields(c)...); r.exit != 0 || strings.Count(r.out, "  would ") != 2 ||
+				!strings.Contains(r.err, "dry run, nothing was done: 2 ok, 0 failed\n") {
 				t.Errorf("%s: want two actions that are not done, got %s", c, r)
 			}
 		}
@@ -152,7 +165,8 @@ func TestCommandsOnManyMachines(t *testing.T) {
 			t.Helper()
 			r := w.run("fleet", args...)
 			lines := strings.Split(strings.TrimSpace(r.out), "\n")
-			if r.exit != 0 || len(lines) != 2 || !regexp.MustCompile("^box-1  "+words).MatchString(lines[0]) || !regexp.MustCompile("^box-2  "+words).MatchString(lines[1]) || !strings.HasSuffix(r.err, "2 ok, 0 failed\n") {
+			if r.exit != 0 || len(lines) != 2 || !regexp.MustCompile("^box-1  "+words).MatchString(lines[0]) ||
+				!regexp.MustCompile("^box-2  "+words).MatchString(lines[1]) || !strings.HasSuffix(r.err, "2 ok, 0 failed\n") {
 				t.Errorf("fleet %v: want %q for both machines, got %s", args, words, r)
 			}
 		}
@@ -171,7 +185,8 @@ func TestCommandsOnManyMachines(t *testing.T) {
 
 	t.Run("logs and sessions", func(t *testing.T) {
 		r := w.run("fleet", "logs", "--all", "-n", "1")
-		if lines := strings.Split(sortedLines(r.out), "\n"); r.exit != 0 || len(lines) != 3 || !strings.HasPrefix(lines[0], "box-1: ") || !strings.HasPrefix(lines[1], "box-2: ") {
+		if lines := strings.Split(sortedLines(r.out), "\n"); r.exit != 0 || len(lines) != 3 ||
+			!strings.HasPrefix(lines[0], "box-1: ") || !strings.HasPrefix(lines[1], "box-2: ") {
 			t.Errorf("want one line from each machine, got %s", r)
 		}
 		m := parseMany(t, w.must("fleet", "logs", "--all", "-n", "1", "--jsonl"))

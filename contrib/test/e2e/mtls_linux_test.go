@@ -77,7 +77,8 @@ func TestMoveBetweenBearerAndMTLS(t *testing.T) { // R5, R27, R34
 	lives("up")
 	w.must("fleet", "order", "submit", "box", "--wait", "--within", "2m", "--", "true") // reaches the plane with the certificate
 	w.poll("the agent to promote its key", func() error {                               // the plane records the change to mutual TLS before the agent does
-		if files := w.sh(h, "dana", `cd ~/.local/share/fleet-agent/*/ && stat -c '%a %n' certificate* && current/agentd status --json`); !strings.HasPrefix(files, "600 certificate\n600 certificate.copy\n{") ||
+		if files := w.sh(h, "dana", `cd ~/.local/share/fleet-agent/*/ && stat -c '%a %n' certificate* && current/agentd status --json`); !strings.HasPrefix(
+			files, "600 certificate\n600 certificate.copy\n{") ||
 			!strings.Contains(files, `"credential_kind": "mtls"`) {
 			return fmt.Errorf("want the files and the kind of an mTLS credential, got %s", files)
 		}

@@ -132,7 +132,8 @@ func TestCommandsShareOneConnection(t *testing.T) { // R5, R31, R32
 	}
 
 	// Input, output and exit codes arrive unchanged.
-	if r := w.input("in\x00put", "fleet", "exec", "-i", "box", "--", "sh", "-c", "cat; echo err >&2; exit 3"); r.out != "in\x00put" || r.err != "err\n" || r.exit != 3 {
+	if r := w.input("in\x00put", "fleet", "exec", "-i", "box", "--", "sh", "-c", "cat; echo err >&2; exit 3"); r.out != "in\x00put" ||
+		r.err != "err\n" || r.exit != 3 {
 		t.Errorf(`want the unchanged input, "err" on standard error and exit 3, got %s`, r)
 	}
 
@@ -215,7 +216,8 @@ func TestCommandsShareOneConnection(t *testing.T) { // R5, R31, R32
 			return nil
 		})
 	}
-	watching, forwarding, attached := begin("file", "watch", "--json", "box:watched"), begin("forward", "--json", "box", "0:"+mint), begin("attach", "box", s.ID)
+	watching, forwarding, attached := begin("file", "watch", "--json",
+		"box:watched"), begin("forward", "--json", "box", "0:"+mint), begin("attach", "box", s.ID)
 	says(watching, "ready")
 	says(forwarding, "\n")
 	var port wire.Forward

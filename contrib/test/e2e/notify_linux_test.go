@@ -57,9 +57,14 @@ func TestOperatorHearsOfTroubleByMailAndWebhook(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	smtp, hook, got := w.inbox()
-	h := w.hardenedPlane(fmt.Sprintf(`ExecStart=/usr/bin/planed serve --data /var/lib/fleet --test-floor 200ms --check-interval 500ms --metrics-listen 127.0.0.1:9464 --notify /usr/bin/both.sh
+	h := w.hardenedPlane(fmt.Sprintf(
+		`ExecStart=/usr/bin/planed serve --data /var/lib/fleet --test-floor 200ms --check-interval 500ms --metrics-listen 127.0.0.1:9464 --notify /usr/bin/both.sh
 Environment=NOTIFY_SMTP=smtp://%s NOTIFY_FROM=fleet@example.com NOTIFY_TO=ops@example.com NOTIFY_URL=http://%s/`, smtp, hook),
-		map[string]string{"../../notify/mail.sh": "/usr/bin/mail.sh", "../../notify/webhook.sh": "/usr/bin/webhook.sh", "testdata/notify-both.sh": "/usr/bin/both.sh"})
+		map[string]string{
+			"../../notify/mail.sh":    "/usr/bin/mail.sh",
+			"../../notify/webhook.sh": "/usr/bin/webhook.sh",
+			"testdata/notify-both.sh": "/usr/bin/both.sh",
+		})
 	hear := func(event, summary string) {
 		t.Helper()
 		w.poll(event, func() error {
@@ -78,7 +83,8 @@ Environment=NOTIFY_SMTP=smtp://%s NOTIFY_FROM=fleet@example.com NOTIFY_TO=ops@ex
 	if overview := w.must("fleet", "overview"); !strings.Contains(overview, "box: 1 session is waiting") || strings.Contains(got.String(), "confidential") {
 		t.Errorf("overview:\n%s\nreceived:\n%s", overview, got.String())
 	}
-	if faults := w.run("fleet", "overview", "--check").out + w.sh(h, "root", "curl -s http://127.0.0.1:9464/metrics | grep ^fleet_machines"); strings.Contains(faults, "session") {
+	if faults := w.run("fleet", "overview", "--check").out + w.sh(h, "root",
+		"curl -s http://127.0.0.1:9464/metrics | grep ^fleet_machines"); strings.Contains(faults, "session") {
 		t.Errorf("a waiting session counts as a fault:\n%s", faults)
 	}
 	w.must("fleet", "kill", "box", "confidential")

@@ -25,7 +25,8 @@ func TestOrdersWaitForMachine(t *testing.T) { // R36 to R39
 	if err := h.PowerOff(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	if r := w.input("echo saved in $PWD; exit 3", "fleet", "order", "submit", "laptop", "--id", "backup", "-i", "--env", "WORD=unreadable", "--", "sh", "-s"); r.exit != 0 || r.out != "backup\n" {
+	if r := w.input("echo saved in $PWD; exit 3", "fleet", "order", "submit", "laptop", "--id",
+		"backup", "-i", "--env", "WORD=unreadable", "--", "sh", "-s"); r.exit != 0 || r.out != "backup\n" {
 		t.Fatalf(`got %+v, want exit 0 and r.out = "backup\n"`, r)
 	}
 	for _, night := range []string{"monday", "tuesday"} {

@@ -104,7 +104,8 @@ const (
 // start no automatic update: the mux looks for a newer artifact two seconds later, and an upgrade may have brought one by then.
 func (s *station) begin() {
 	s.t.Helper()
-	out := s.as("root", strings.NewReplacer("HOST", "localhost", "NAME", "dana").Replace(createPlane)+"install -o dana -m 600 /var/lib/fleet/owner.invite /home/dana/")
+	out := s.as("root", strings.NewReplacer("HOST", "localhost", "NAME", "dana").Replace(createPlane)+
+		"install -o dana -m 600 /var/lib/fleet/owner.invite /home/dana/")
 	s.as("dana", fmt.Sprintf(`fleet login https://localhost:8443 --ca-pin %s --invite-file owner.invite --key key
 fleet install mo@h1 -i key --name box --fingerprint %s
 fleet mux start
@@ -253,7 +254,8 @@ rm -r /opt/fleet /usr/libexec/fleet`, artifacts))
 	s.checkNoTrace()
 
 	const installDeb, removeDeb = "dpkg -i dist/*.deb\n", "dpkg --purge fleet fleet-plane\n"
-	s.as("root", installDeb+`test "$(stat -c %U:%a /var/lib/fleet)" = fleet:700; test -x /usr/share/fleet/notify/mail.sh; dpkg -s fleet-plane | grep "^Recommends: curl"`)
+	s.as("root", installDeb+
+		`test "$(stat -c %U:%a /var/lib/fleet)" = fleet:700; test -x /usr/share/fleet/notify/mail.sh; dpkg -s fleet-plane | grep "^Recommends: curl"`)
 	s.checkShellsAndManual()
 	s.as("root", removeDeb)
 	s.checkNoTrace()
@@ -287,7 +289,8 @@ func TestInstallFromSourceUpgradeAndRemove(t *testing.T) {
 		t.Fatal(err)
 	}
 	s.local("cp", "contrib/install.sh", s.dir)
-	install := []string{"-C", s.dir, "-u", "FLEET_SIGN_KEY", destination, "PREFIX=/usr/local", "PLATFORMS=linux-" + runtime.GOARCH, "XDG_STATE_HOME=" + s.dir + "/my state", "./install.sh"}
+	install := []string{"-C", s.dir, "-u", "FLEET_SIGN_KEY", destination, "PREFIX=/usr/local",
+		"PLATFORMS=linux-" + runtime.GOARCH, "XDG_STATE_HOME=" + s.dir + "/my state", "./install.sh"}
 	for url, want := range map[string]string{
 		"--upload-pack=x": "usage:", "file://" + s.dir + "/nothing": "cannot clone", "file://" + checkout + "#nothing": "no branch, tag or commit nothing",
 		checkout + "#" + released.First.Commit: "not a version of fleet that has make install",

@@ -61,9 +61,11 @@ func TestChangeThatCutsNetworkIsUndone(t *testing.T) { // R47
 	w.allowSudo(h)
 	w.withoutSSH("kiosk")
 	// The rule spares connections that exist, as a real firewall does, so only a new one shows the damage.
-	cut := w.saveScript("cut.sh", `sudo nft "add table inet $1; add chain inet $1 out { type filter hook output priority 0; }; add rule inet $1 out tcp flags syn drop" && echo cut`)
+	cut := w.saveScript("cut.sh",
+		`sudo nft "add table inet $1; add chain inet $1 out { type filter hook output priority 0; }; add rule inet $1 out tcp flags syn drop" && echo cut`)
 	back := w.saveScript("back.sh", `sudo nft delete table inet "$1" && echo mended`)
-	r := w.fails(1, "undone, because the machine did not reach the plane", "run", "kiosk", "--id", "firewall", "--script", cut, "--undo", back, "--within", "15s", "--", "strict")
+	r := w.fails(1, "undone, because the machine did not reach the plane",
+		"run", "kiosk", "--id", "firewall", "--script", cut, "--undo", back, "--within", "15s", "--", "strict")
 	w.wantSequence(r.out, "cut\n", "mended\n")
 	w.wantSequence(r.err, "did not reach the plane within 15s", "the change is undone")
 	if o := w.order("kiosk/firewall"); o.Code != wire.OrderUndone || o.Phase != wire.PhaseVerify {
@@ -150,7 +152,8 @@ func TestOutputOverSSHGoesOnAfterReboot(t *testing.T) { // R47
 	w.allowSudo(h)
 	w.must("fleet", "wait", "box", "--for", "ready", "--timeout", longTimeout)
 	patch := w.saveScript("patch.sh", `echo patched; touch /tmp/before-reboot; sudo touch /etc/ssh/sshd_not_to_be_run; sudo shutdown -r +10`)
-	healthy := w.saveScript("healthy.sh", `test ! -e /tmp/before-reboot && sleep 16 && sudo rm /etc/ssh/sshd_not_to_be_run && sudo systemctl start ssh && echo healthy`)
+	healthy := w.saveScript("healthy.sh",
+		`test ! -e /tmp/before-reboot && sleep 16 && sudo rm /etc/ssh/sshd_not_to_be_run && sudo systemctl start ssh && echo healthy`)
 	ended := make(chan result, 1)
 	go func() { ended <- w.run("fleet", "run", "box", "--id", "patch", "--script", patch, "--verify", healthy) }()
 	w.awaitPhase("patch", wire.PhaseReboot)
@@ -248,7 +251,8 @@ func TestDownloadIsNoPartOfCommand(t *testing.T) { // R39
 	p := outages{w, w.host(lab.HostSpec{NetAdmin: true})}
 	w.install(p.h, "dana", "kiosk")
 	w.withoutSSH("kiosk")
-	w.sh(p.h, "root", `nft "add table inet f; add chain inet f out { type filter hook output priority 0; }; add rule inet f out tcp dport 8444 reject with tcp reset"`)
+	w.sh(p.h, "root",
+		`nft "add table inet f; add chain inet f out { type filter hook output priority 0; }; add rule inet f out tcp dport 8444 reject with tcp reset"`)
 	menu := w.saveScript("menu", "soup\n")
 	w.must("fleet", "order", "submit", "kiosk", "--id", "slow", "--file", menu, "--timeout", "10s", "--", "cat", "menu")
 	w.must("fleet", "order", "submit", "kiosk", "--id", "late", "--file", menu, "--not-before", "1s", "--expires", "40s", "--", "cat", "menu")

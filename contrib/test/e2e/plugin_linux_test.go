@@ -34,7 +34,8 @@ func (w *world) vendor(program string, names ...string) {
 // w.traces lists what a plugin test could leave on a machine: files, units, crontab lines and
 // processes. The script must not contain "fleet-try" in one piece, or ps would also list the shell that runs it.
 func (w *world) traces(h *lab.Host) string {
-	return w.sh(h, "root", `{ find /home /root /etc/systemd /var/lib/fleet* /var/spool/cron /run/user /run/fleet* /tmp -name '*.journal' -prune -o -print 2>/dev/null |
+	return w.sh(h, "root",
+		`{ find /home /root /etc/systemd /var/lib/fleet* /var/spool/cron /run/user /run/fleet* /tmp -name '*.journal' -prune -o -print 2>/dev/null |
 grep -v -e '/run/user/[0-9]*/systemd/' -e /systemd-private; crontab -u dana -l 2>/dev/null
 systemctl --no-legend --plain list-units --all '*fleet''-try*'; ps -A -o args= | grep '[f]leet-try'; } | sort; true`)
 }
@@ -69,7 +70,11 @@ func TestPluginTestOnHost(t *testing.T) { // R40, R41
 	try(0, "fleet-probe-host", "--fingerprint", w.fingerprint(h))
 	before := w.traces(h)
 	w.vendor("fleet-probe-acme", "fleet-probe-acme")
-	want := map[string]string{"service": "the plugin leaves nothing behind", "transport": "SSH works over the connection", "probe": "findings have a known code, a detail and a remedy"}
+	want := map[string]string{
+		"service":   "the plugin leaves nothing behind",
+		"transport": "SSH works over the connection",
+		"probe":     "findings have a known code, a detail and a remedy",
+	}
 	for _, name := range []string{
 		"fleet-service-systemd", "fleet-service-plain", w.dir + "/fleet-probe-acme", "fleet-transport-direct",
 		"fleet-transport-proxyjump", "fleet-transport-proxycommand",
@@ -89,8 +94,9 @@ func TestPluginTestOnHost(t *testing.T) { // R40, R41
 	}
 
 	bad := map[string][]string{
-		"fleet-service-bad-none":        nil, // a good plugin, which shows that the others fail for the listed reasons
-		"fleet-service-bad-rude":        {"only commands in the description run before the host key is confirmed", "render refuses names and paths that would add lines to a service file"},
+		"fleet-service-bad-none": nil, // a good plugin, which shows that the others fail for the listed reasons
+		"fleet-service-bad-rude": {"only commands in the description run before the host key is confirmed",
+			"render refuses names and paths that would add lines to a service file"},
 		"fleet-service-bad-litter":      {"the plugin leaves nothing behind"},
 		"fleet-service-bad-hoard":       {"the plugin leaves nothing behind"},
 		"fleet-service-bad-mortal":      {"the service restarts after a crash"},
@@ -100,7 +106,8 @@ func TestPluginTestOnHost(t *testing.T) { // R40, R41
 	w.vendor("bad", slices.Collect(maps.Keys(bad))...)
 	for program, names := range bad {
 		checks := try(min(len(names), 1), w.dir+"/"+program)
-		if c := checks["render refuses names and paths that would add lines to a service file"]; c.Status == "failed" && !strings.HasSuffix(c.Detail, " in Spec.Argv, Spec.DataDir") {
+		if c := checks["render refuses names and paths that would add lines to a service file"]; c.Status == "failed" &&
+			!strings.HasSuffix(c.Detail, " in Spec.Argv, Spec.DataDir") {
 			t.Errorf("%s: want the names of the fields, got %+v", program, c)
 		}
 		for _, name := range names {

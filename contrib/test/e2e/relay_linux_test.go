@@ -32,7 +32,8 @@ func (w *world) joinWithoutSSH(h *lab.Host, account, name string, enrollFlags ..
 		}
 	}
 	proxy := fakeproxy.Start(w.t, "http", w.lab.PlaneAddr())
-	w.sh(h, account, fmt.Sprintf("cd; echo %s >proxy; sh fleet-join.sh --admission %s.admission --proxy-file proxy %s", proxy.URL, name, strings.Join(enrollFlags, " ")))
+	w.sh(h, account, fmt.Sprintf("cd; echo %s >proxy; sh fleet-join.sh --admission %s.admission --proxy-file proxy %s",
+		proxy.URL, name, strings.Join(enrollFlags, " ")))
 	w.must("fleet", "wait", name, "--for", "ready", "--timeout", longTimeout)
 }
 

@@ -35,7 +35,8 @@ func testReleasedProgramsAndDataWork(t *testing.T, release released.Release) {
 
 	now := *before
 	now.bin = bin
-	now.env = append(append([]string(nil), before.env...), "PATH="+bin+":/usr/bin:/bin:/usr/sbin:/sbin", "FLEET_UPDATES=never") // if a variable is set twice, the last value counts
+	now.env = append(append([]string(nil), before.env...), "PATH="+bin+":/usr/bin:/bin:/usr/sbin:/sbin",
+		"FLEET_UPDATES=never") // if a variable is set twice, the last value counts
 	both := func(when string) {
 		t.Helper()
 		for name, w := range map[string]*world{"the released fleet": before, "the new fleet": &now} {

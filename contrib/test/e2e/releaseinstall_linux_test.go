@@ -32,7 +32,8 @@ func TestInstallLeavesReleases(t *testing.T) { // R53
 	w.install(h, "single", "single", "--label", "role=kiosk")
 	w.install(h, "spared", "spared", "--label", "role=kiosk", "--no-releases")
 	line := fmt.Sprintf("listed@%s fingerprint=%s name=listed label.role=kiosk\n", h.Addr(), w.fingerprint(h))
-	if r := w.input(line, "fleet", "install", "--hosts", "-", "-i", w.lab.KeyPath()); r.exit != 0 || !strings.Contains(r.err, "queued till=v1 for listed, until ") {
+	if r := w.input(line, "fleet", "install", "--hosts", "-", "-i", w.lab.KeyPath()); r.exit != 0 ||
+		!strings.Contains(r.err, "queued till=v1 for listed, until ") {
 		t.Fatalf(`got %+v, want exit 0 and r.err containing "queued till=v1 for listed, until "`, r)
 	}
 	for _, name := range names[:3] {

@@ -160,7 +160,8 @@ func (s *shops) wantTill(name string, versions ...string) {
 	s.t.Helper()
 	want := slices.Concat(slices.Sorted(slices.Values(versions)), []string{"now", versions[len(versions)-1], "secret", "of", name})
 	s.poll("the program of "+name, func() error {
-		got := s.sh(s.hostOf(name), name, `cd ~/till && { sed -n 's/^# //p' version.*/till | sort; echo now; sed -n 's/^# //p' current/till; cat current/secret; }; true`)
+		got := s.sh(s.hostOf(name), name,
+			`cd ~/till && { sed -n 's/^# //p' version.*/till | sort; echo now; sed -n 's/^# //p' current/till; cat current/secret; }; true`)
 		if !slices.Equal(strings.Fields(got), want) {
 			return fmt.Errorf("want %q, got %q", want, got)
 		}

@@ -54,12 +54,19 @@ func difficult() []remote {
 			check: `[ "$(/usr/local/busybox/getconf LONG_BIT)" = 32 ] || echo 64`},
 
 		// Accounts with unusual start-up files, forced commands and home directories.
-		{account: lab.Account{Name: "noisy", Files: map[string]string{".bashrc": noise + "read -t 0.05 swallowed\nalias sh=false\ncd /usr\n" +
-			"PATH=/opt/bash:$PATH; set -efuC -o pipefail; export SHELLOPTS\n"}}, prepare: "mkdir -p /opt/bash; ln -s /bin/bash /opt/bash/sh", // sh is bash, as on RHEL
-			check: `ls -d /usr/.local /usr/fleet* 2>/dev/null || true`},
+		{
+			account: lab.Account{Name: "noisy", Files: map[string]string{".bashrc": noise + "read -t 0.05 swallowed\nalias sh=false\ncd /usr\n" +
+				"PATH=/opt/bash:$PATH; set -efuC -o pipefail; export SHELLOPTS\n"}},
+			prepare: "mkdir -p /opt/bash; ln -s /bin/bash /opt/bash/sh", // sh is bash, as on RHEL
+			check:   `ls -d /usr/.local /usr/fleet* 2>/dev/null || true`,
+		},
 		{account: lab.Account{Name: "wrapped"}, match: "ForceCommand /usr/local/bin/wrapper\nBanner /etc/passwd",
 			check: `find . -path ./.ssh -prune -o -newer .ssh/authorized_keys ! -type l -perm /022 -print`},
-		{account: lab.Account{Name: "spaces", Home: "/home/it's \"a\" home $HOME %h", Files: map[string]string{".bashrc": "umask 077\n"}}, port: portPAM, systemd: true},
+		{account: lab.Account{
+			Name:  "spaces",
+			Home:  "/home/it's \"a\" home $HOME %h",
+			Files: map[string]string{".bashrc": "umask 077\n"},
+		}, port: portPAM, systemd: true},
 
 		// Accounts whose SSH server is not OpenSSH, or allows less than usual.
 		{account: lab.Account{Name: "dropbear"}, port: portDropbear, step: "forward", detail: "forbids", verbose: bridge},
@@ -145,7 +152,9 @@ func difficultHost(w *world, all []remote) *lab.Host {
 	}
 	spec.Prepare = func(root string) error {
 		busybox := filepath.Join(root, "usr/local/busybox")
-		if out, err := exec.Command("sh", "-c", `mkdir -p "$1" && cp "$(command -v busybox)" "$1" && "$1/busybox" --install -s "$1" && cd "$1" && for a in *; do [ "$a" = busybox ] || ln -sf busybox "$a"; done`, "sh", busybox).CombinedOutput(); err != nil {
+		if out, err := exec.Command("sh", "-c",
+			`mkdir -p "$1" && cp "$(command -v busybox)" "$1" && "$1/busybox" --install -s "$1" && cd "$1" && for a in *; do [ "$a" = busybox ] || ln -sf busybox "$a"; done`,
+			"sh", busybox).CombinedOutput(); err != nil {
 			return fmt.Errorf("busybox: %w: %s", err, out)
 		}
 		// Simulate a system with 32-bit programs and a 64-bit kernel.

@@ -36,7 +36,8 @@ func repairBrokenDisk(t *testing.T, manager string) {
 		{"full", "! cat /dev/zero >>fill", "rm fill"},
 		{"without inodes", "mount -o remount,nr_inodes=300 $PWD; mkdir -p fill; ! touch $(seq -f fill/%g 300)", "rm -r fill"},
 		// The mount becomes read-only before the agent can reach it, because a file that is open for writing prevents that.
-		{"read-only", "mkdir -p /run/ro; mount -o bind,ro,private $PWD /run/ro; mount --bind /run/ro $PWD; umount /run/ro; ! touch $PWD/fill", "mount -o remount,bind,rw $PWD"},
+		{"read-only", "mkdir -p /run/ro; mount -o bind,ro,private $PWD /run/ro; mount --bind /run/ro $PWD; umount /run/ro; ! touch $PWD/fill",
+			"mount -o remount,bind,rw $PWD"},
 	} {
 		t.Log("the disk is", disk.name)
 		ended := strings.TrimSpace(w.must("fleet", "exec", "--detach", "box", "--", "echo", "before"))

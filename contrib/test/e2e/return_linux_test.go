@@ -123,7 +123,8 @@ func (w *world) signalVersion(h *lab.Host, account string, b signedBuild, signal
       readlink /home/%[1]s/.local/share/fleet-agent/*/current | grep -q %[2]s && touch /run/crashed.%[1]s && kill -%[3]s $pid
   done
 done`, account, b.id, signal, when)
-	if _, err := h.ExecInput(w.t.Context(), "root", strings.NewReader(script), "sh", "-c", `cat >/run/$0.sh && systemd-run -q sh /run/$0.sh`, "crash-"+account); err != nil {
+	if _, err := h.ExecInput(w.t.Context(), "root", strings.NewReader(script), "sh", "-c",
+		`cat >/run/$0.sh && systemd-run -q sh /run/$0.sh`, "crash-"+account); err != nil {
 		w.t.Fatal(err)
 	}
 }

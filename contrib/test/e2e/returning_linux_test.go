@@ -61,7 +61,8 @@ func (b devBox) findsSessions() {
 }
 
 func (b devBox) followsWindowThatTypes() {
-	b.must("fleet", "exec", "-t", "--detach", "--name", "size", "box", "--", "sh", "-c", `echo ready; while read word; do echo $word is $(stty size | cut -d' ' -f2); done`)
+	b.must("fleet", "exec", "-t", "--detach", "--name", "size", "box", "--", "sh", "-c",
+		`echo ready; while read word; do echo $word is $(stty size | cut -d' ' -f2); done`)
 	wide := b.typing("attach", "box", "size")
 	wide.shows("ready")
 	wide.answers("first", "first is 300")
@@ -88,7 +89,8 @@ func (b devBox) showsSameScreenAsTmux() {
 	tmux := func(args ...string) string {
 		return system.must("tmux", slices.Concat([]string{"-u", "-f", "/dev/null", "-S", b.dir + "/tmux"}, args)...)
 	}
-	vim := []string{"vim", "-n", "-N", "-u", "NONE", "-i", "NONE", "--cmd", "set encoding=utf-8", "-c", `call setline(1, repeat([repeat("wide \u754c ", 9)], 5))`}
+	vim := []string{"vim", "-n", "-N", "-u", "NONE", "-i", "NONE", "--cmd",
+		"set encoding=utf-8", "-c", `call setline(1, repeat([repeat("wide \u754c ", 9)], 5))`}
 	b.must("fleet", append([]string{"exec", "-t", "--detach", "--name", "vim", "box", "--"}, vim...)...)
 	first := b.typing("attach", "box", "vim")
 	first.shows("wide ")
@@ -168,7 +170,8 @@ func (b devBox) renewsRelayAndLogin() {
 func (b devBox) reportsReboot() {
 	const cause = "the session was terminated by a shutdown or reboot"
 	b.must("fleet", "workspace", "create", "box", "chores")
-	window := b.typing("exec", "-t", "--name", "tidy", "-w", "chores", "box", "--", "sh", "-c", `trap "exit 0" TERM HUP; echo ready; while :; do sleep 1000 & wait; done`)
+	window := b.typing("exec", "-t", "--name", "tidy", "-w", "chores", "box", "--", "sh", "-c",
+		`trap "exit 0" TERM HUP; echo ready; while :; do sleep 1000 & wait; done`)
 	window.shows("ready")
 	if err := b.h.Reboot(b.t.Context()); err != nil {
 		b.t.Fatal(err)

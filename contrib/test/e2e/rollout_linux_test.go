@@ -208,7 +208,8 @@ func (w *world) checkReverseForward(h *lab.Host) {
 	const curl = "curl -s -m 20 --noproxy '*' "
 	overSocket := curl + "--unix-socket /tmp/licence.sock http://localhost/; true"
 	works := func() error {
-		if got := w.sh(h, "dana", curl+"-Z --no-progress-meter --parallel-immediate 'http://"+doc.Listen+"/[1-20]'; "+overSocket); got != strings.Repeat("licence\n", 21) {
+		if got := w.sh(h, "dana",
+			curl+"-Z --no-progress-meter --parallel-immediate 'http://"+doc.Listen+"/[1-20]'; "+overSocket); got != strings.Repeat("licence\n", 21) {
 			return fmt.Errorf("the machine got %q; fleet printed %s", got, notes.String())
 		}
 		return nil

@@ -65,7 +65,8 @@ func TestRotateCredential(t *testing.T) { // R16, R20, R21
 		w.must("fleet", "wait", "box", "--for", "stopped", "--timeout", longTimeout)
 		first := w.rotate(0)
 		second := w.rotate(0)
-		if first.Status != wire.StatusRequested || second.RequestedAt == nil || !second.RequestedAt.Equal(first.RequestedAt.Time) || !strings.Contains(first.Detail, "stopped") {
+		if first.Status != wire.StatusRequested || second.RequestedAt == nil ||
+			!second.RequestedAt.Equal(first.RequestedAt.Time) || !strings.Contains(first.Detail, "stopped") {
 			t.Errorf("want the same pending request twice, got %+v and %+v", first, second)
 		}
 		if doc := w.rotate(8, "--wait", "--timeout", "1s"); doc.Status != wire.StatusRequested {
@@ -143,7 +144,8 @@ func TestRotateCredential(t *testing.T) { // R16, R20, R21
 	g := w.show("box").Credential.Generation
 	w.poll("the credential files", func() error {
 		files := w.sh(h, "dana", `cd ~/.local/share/fleet-agent/*/ && grep -ho '"generation":[0-9]*' credential credential.previous && ls`)
-		if want := fmt.Sprintf("\"generation\":%d\n\"generation\":%d\n", g, g-1); !strings.HasPrefix(files, want) || strings.Contains(files, "credential.next") || strings.Contains(files, ".damaged") {
+		if want := fmt.Sprintf("\"generation\":%d\n\"generation\":%d\n", g, g-1); !strings.HasPrefix(files, want) ||
+			strings.Contains(files, "credential.next") || strings.Contains(files, ".damaged") {
 			return fmt.Errorf("want only the files of generation %d and the previous one, got %s", g, files)
 		}
 		return nil

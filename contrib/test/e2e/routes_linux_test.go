@@ -62,7 +62,13 @@ var everydayLines = []everydayLine{
 	{line: `fleet exec $M --strict -- true`, differs: "a strict script must opt in", relayedExit: 255, relayedSays: "add --or-depot"},
 	{line: `fleet exec $M --no-input -- true`, differs: "--no-input must opt in", relayedExit: 255, relayedSays: "add --or-depot"},
 	{line: `fleet exec "$M*" -- true`, says: "1 ok", differs: "a redirected selection must opt in", relayedExit: 3, relayedSays: "add --or-depot"},
-	{line: `fleet stop $M --dry-run`, says: "would stop", differs: "nothing could start the agent again", relayedExit: 5, relayedSays: "run agentd stop on the machine"},
+	{
+		line:        `fleet stop $M --dry-run`,
+		says:        "would stop",
+		differs:     "nothing could start the agent again",
+		relayedExit: 5,
+		relayedSays: "run agentd stop on the machine",
+	},
 }
 
 // perMachine matches what differs between any two machines or runs.

@@ -92,7 +92,8 @@ chroot /mnt sh /opt/fleet-join.sh --at-boot --service-manager runit --serial-com
 	w.installRunit("2.0.0")
 	w.must("fleet", "update", "box", "--or-order")
 	hasScript("2.0.0")
-	w.must("fleet", "run", "box", "--repair", "--detach", "--id", "long", "--", "sh", "-c", "touch /started; until [ -e /go ]; do sleep 0.1; done; touch /survived")
+	w.must("fleet", "run", "box", "--repair", "--detach", "--id", "long", "--", "sh", "-c",
+		"touch /started; until [ -e /go ]; do sleep 0.1; done; touch /survived")
 	w.nothing(h, "root", "ls /started 2>&1 >/dev/null")
 	w.must("fleet", "rollback", "box", "--or-order")
 	hasScript("1.0.0")

@@ -110,7 +110,8 @@ sed -i "s|\"written\": \[|\"unproven\": true, & {\"path\": \"$unit\", \"sha256\"
 			w.onService(h, s, "test $(grep -c '^# edited' $unit) = 0; "+isDisabled)
 
 			t.Log("an overwrite that fails restores the edit, and its mode")
-			w.onService(h, s, `mkdir -p $unit.d; printf '[Service]\nExecStartPre=/bin/sh -c "printenv PROXY || { echo no proxy; sleep 1; false; }"\n' >$unit.d/site.conf
+			w.onService(h, s,
+				`mkdir -p $unit.d; printf '[Service]\nExecStartPre=/bin/sh -c "printenv PROXY || { echo no proxy; sleep 1; false; }"\n' >$unit.d/site.conf
 sed -i 's|^Type=notify|&\nEnvironment=PROXY=secret|' $unit; chmod 600 $unit; ctl daemon-reload`)
 			r := w.fails(1, "restored the old service files", "update", "box", "--overwrite-service-files")
 			if !strings.Contains(r.err, "no proxy") {

@@ -263,7 +263,8 @@ func TestSetupSharesPort443ThroughNginx(t *testing.T) {
 	w.sh(kiosk, "root", "curl -sk -m 60 https://fleet.test:8444/") // earlier orders and invitations name the former port
 
 	// The kiosk is also the laptop, because only a host can have these names. Its firewall passes only port 443.
-	w.sh(kiosk, "root", `nft 'add table ip out; add chain ip out only { type filter hook output priority 0; }; add rule ip out only ip daddr `+server.Addr()+` tcp dport != 443 reject'`)
+	w.sh(kiosk, "root", `nft 'add table ip out; add chain ip out only { type filter hook output priority 0; }; add rule ip out only ip daddr `+
+		server.Addr()+` tcp dport != 443 reject'`)
 	if err := os.CopyFS(kiosk.Root()+"/opt/fleet", os.DirFS(w.bin)); err != nil {
 		t.Fatal(err)
 	}

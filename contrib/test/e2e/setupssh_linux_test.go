@@ -98,7 +98,8 @@ func TestSetupOverSSHContinuesAfterEachStep(t *testing.T) {
 		t.Error("this computer does not have the server's keys")
 	}
 	w.sh(h, "root", "test -d /var/log/sudo-io")
-	w.nothing(h, "root", "find /var/lib/fleet* /home -name root.key -o -name fleet-recovery.key -o -name fleet.invite; grep -rlE 'PRIVATE KEY|SECRET-KEY' /var/log/sudo-io")
+	w.nothing(h, "root",
+		"find /var/lib/fleet* /home -name root.key -o -name fleet-recovery.key -o -name fleet.invite; grep -rlE 'PRIVATE KEY|SECRET-KEY' /var/log/sudo-io")
 
 	t.Run("a repeated copy", func(t *testing.T) { w.as(t).checkRepeatedCopy(h) })
 	t.Run("workspace rm asks", func(t *testing.T) { w.as(t).checkRemovalQuestion(h) })

@@ -30,7 +30,8 @@ func TestFailedSetupLeavesServerRunning(t *testing.T) {
 	w := newWorld(t)
 	kiosk := w.host(lab.HostSpec{Name: "kiosk"})
 	server := w.freshServer(lab.HostSpec{From: []string{"kiosk"}})
-	w.sh(server, "root", "echo "+server.Addr()+" depot.test >>/etc/hosts; rm -f /etc/init.d/nginx; systemctl unmask nginx; systemctl disable nginx; mkdir /opt/faulty")
+	w.sh(server, "root",
+		"echo "+server.Addr()+" depot.test >>/etc/hosts; rm -f /etc/init.d/nginx; systemctl unmask nginx; systemctl disable nginx; mkdir /opt/faulty")
 	if err := os.WriteFile(server.Root()+"/opt/faulty/systemctl", []byte(failingSystemctl), 0o755); err != nil {
 		t.Fatal(err)
 	}
@@ -45,7 +46,8 @@ grep -rs . /etc/systemd/system/planed.service.d /etc/systemd/system/nginx.servic
 	for _, depot := range []string{"https://depot.test", plane + ":8444"} {
 		before, failures := w.sh(server, "root", layout), 0
 		for step := 1; ; step++ {
-			out := w.sh(server, "root", fmt.Sprintf("cd /root; echo %d >/run/countdown; PATH=/opt/faulty:$PATH planed setup --depot-url %s 2>&1; echo exit $?.", step, depot))
+			out := w.sh(server, "root",
+				fmt.Sprintf("cd /root; echo %d >/run/countdown; PATH=/opt/faulty:$PATH planed setup --depot-url %s 2>&1; echo exit $?.", step, depot))
 			w.sh(kiosk, "root", "curl -fsk -m 60 --retry 5 --retry-all-errors "+plane+"/healthz")
 			after := w.sh(server, "root", layout)
 			if strings.Contains(out, "exit 0.") {

@@ -110,7 +110,8 @@ func (w *world) checkUpgrade(server *lab.Host, setup func(...string) []string) {
 }
 
 func (w *world) checkOnlyPort443(server, kiosk *lab.Host) { // R50
-	w.sh(kiosk, "root", `nft 'add table inet wall; add chain inet wall out { type filter hook output priority 0; }; add rule inet wall out tcp dport != 443 drop'`)
+	w.sh(kiosk, "root",
+		`nft 'add table inet wall; add chain inet wall out { type filter hook output priority 0; }; add rule inet wall out tcp dport != 443 drop'`)
 	w.must("fleet", "artifact", "bundle", "--out", w.dir+"/join.sh")
 	w.must("fleet", "admit", "kiosk", "--out", w.dir+"/admissions")
 	for _, file := range []string{"join.sh", "admissions/kiosk.admission"} {

@@ -15,7 +15,8 @@ func TestCommandStartsSSHAtMostOnce(t *testing.T) { // R32
 	w, h := newWorldWithSharedHost(t)
 	environ, starts := programs.CountSSH(t)
 	w.env = append(w.env, append(environ, "SSH_AUTH_SOCK="+w.dir+"/agent", "PLACE=here")...)
-	hosts := fmt.Sprintf("Include %s/conf.d/*.conf\nHost box\n  HostName %s\n  User dana\n  IdentityAgent $SSH_AUTH_SOCK\n  IdentityFile %s\n  ControlPath ${PLACE}/%%C\n",
+	hosts := fmt.Sprintf(
+		"Include %s/conf.d/*.conf\nHost box\n  HostName %s\n  User dana\n  IdentityAgent $SSH_AUTH_SOCK\n  IdentityFile %s\n  ControlPath ${PLACE}/%%C\n",
 		w.dir, h.Addr(), w.lab.KeyPath())
 	config := w.sshConfig(hosts)
 	w.must("fleet", append([]string{"install", "box", "--name", "box", "--fingerprint", w.fingerprint(h)}, config...)...)

@@ -194,7 +194,8 @@ func (team sudoTeam) secondListsActivity() {
 		}
 	}
 	team.nothing(team.db, "root", `journalctl -t fleet-agent | grep -q 'session id=s_.* person="mo" source=sudo' || echo not in syslog`)
-	team.nothing(team.db, "root", "cd "+rootDataDir+"; journalctl | grep -r in-argument - log; grep in-variable activity.jsonl; find activity.jsonl ! -perm 600")
+	team.nothing(team.db, "root",
+		"cd "+rootDataDir+"; journalctl | grep -r in-argument - log; grep in-variable activity.jsonl; find activity.jsonl ! -perm 600")
 }
 
 func TestMachineMovesFromPersonalAccountToRoot(t *testing.T) { // R5, R6

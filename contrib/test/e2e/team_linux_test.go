@@ -211,7 +211,8 @@ func (team *teamOfThree) changesReachColleagues() {
 	dana.prints("dana", "exec", "www", "--", "id", "-un")
 
 	// A new host key stops the person who has pinned the old one. The others follow the team.
-	dana.sh(team.web, "root", `key=$(sshd -T | sed -n 's/^hostkey \(.*ed25519.*\)/\1/p'); rm "$key"; ssh-keygen -q -t ed25519 -N "" -f "$key"; systemctl restart ssh`)
+	dana.sh(team.web, "root",
+		`key=$(sshd -T | sed -n 's/^hostkey \(.*ed25519.*\)/\1/p'); rm "$key"; ssh-keygen -q -t ed25519 -N "" -f "$key"; systemctl restart ssh`)
 	fingerprint := strings.Fields(dana.sh(team.web, "root", `ssh-keygen -lf "$(sshd -T | sed -n 's/^hostkey \(.*ed25519.*\)/\1/p').pub"`))[1]
 	dana.awaitSSHD(team.web, "22")
 	ira.fails(255, "host key changed", "exec", "www", "--", "true")

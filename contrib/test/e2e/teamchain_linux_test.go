@@ -119,7 +119,8 @@ func (team *chainedTeam) laptopIsLost() {
 	next, _ := dana.newKey("next")
 	dana.must("fleet", "team", "add", "mo", "--key", next+".pub")
 	dana.must("fleet", "person", "key", "add", "mo", next+".pub")
-	r := dana.fails(8, "the signer "+team.fingerprint(hidden)+" is not in the member list, but is accepted by: kiosk", "team", "rm", "mo", "--key", team.fingerprint(mo.key))
+	r := dana.fails(8, "the signer "+team.fingerprint(hidden)+" is not in the member list, but is accepted by: kiosk",
+		"team", "rm", "mo", "--key", team.fingerprint(mo.key))
 	if !strings.Contains(r.err, "is in the depot's --signers") {
 		team.t.Errorf("fleet does not name the depot's file: %s", r)
 	}

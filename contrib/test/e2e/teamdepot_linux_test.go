@@ -25,7 +25,8 @@ func TestTeamWorksWithoutGit(t *testing.T) { // R46, R49
 	dana.must("fleet", "team", "add", "ada", "--key", ada.key+".pub", "--admin", "--invite", dana.dir+"/ada.invite")
 	publish := func(by *world, version string) {
 		t.Helper()
-		by.must("fleet", "run", "-l", "role=kiosk", "--release", "till="+version, "--file", dana.saveScript("till", version+"\n"), "--", "cp", "till", "/var/tmp/till")
+		by.must("fleet", "run", "-l", "role=kiosk", "--release", "till="+version, "--file",
+			dana.saveScript("till", version+"\n"), "--", "cp", "till", "/var/tmp/till")
 		dana.sh(h, "dana", "grep -qx "+version+" /var/tmp/till")
 	}
 

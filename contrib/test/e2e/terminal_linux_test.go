@@ -41,7 +41,8 @@ func TestTerminalShowsProgressLabelsAndNextStep(t *testing.T) {
 	w.must("fleet", "team", "init", t.TempDir()+"/team")
 	w.must("fleet", "team", "add", "mo", "--key", key+".pub")
 	w.must("fleet", "team", "sync")
-	if screen := shown("Left to do:", "team", "rm", "mo"); !strings.Contains(screen, "sent the new member list to 1 machine") || strings.Contains(screen, "box: ") {
+	if screen := shown("Left to do:", "team", "rm", "mo"); !strings.Contains(screen, "sent the new member list to 1 machine") ||
+		strings.Contains(screen, "box: ") {
 		t.Errorf("want a count in place of each machine's result: %q", screen)
 	}
 }

@@ -335,7 +335,8 @@ printf 'POST /v1/update HTTP/1.1\r\nHost: a\r\nAuthorization: Bearer %s\r\nConte
 // data directory, which the agent writes and removes at any moment.
 func (w *world) versions(h *lab.Host) string {
 	w.t.Helper()
-	return w.sh(h, "dana", "cd "+dataGlob+" && readlink current previous; ls -A -I receipt -I '*.copy' -I '.*.fleet-tmp-*'; ls -A versions; cat held 2>/dev/null; true")
+	return w.sh(h, "dana",
+		"cd "+dataGlob+" && readlink current previous; ls -A -I receipt -I '*.copy' -I '.*.fleet-tmp-*'; ls -A versions; cat held 2>/dev/null; true")
 }
 
 // refusedUpdates tries updates that are refused or undone. The machine has the same version
@@ -426,7 +427,8 @@ func (w *world) updatesOnConnect(h *lab.Host) {
 		t.Fatalf("run: got %v, want first.exit = 0", first)
 	}
 	await(wire.UpdateAvailable)
-	if r := w.run("fleet", "exec", "box", "--", "echo", "out"); r.exit != 0 || r.out != "out\n" || !strings.Contains(first.err+r.err, "fleet update box installs 8.4.0") {
+	if r := w.run("fleet", "exec", "box", "--", "echo", "out"); r.exit != 0 || r.out != "out\n" ||
+		!strings.Contains(first.err+r.err, "fleet update box installs 8.4.0") {
 		t.Errorf("fleet exec does not print the notice about the new version: %s", r)
 	}
 	if r := w.run("fleet", "exec", "box", "--", "echo", "out"); r.err != "" {
@@ -443,7 +445,8 @@ func (w *world) updatesOnConnect(h *lab.Host) {
 	w.sh(h, "dana", "touch enough")
 	w.runs("box", "8.4.0")
 	await(wire.UpdateDone)
-	if r := w.run("fleet", "attach", "box", s.ID, "--from", "0"); r.exit != 0 || r.out != "before\nafter\n" || !strings.Contains(r.err, "was updated from 8.3.0 to 8.4.0") {
+	if r := w.run("fleet", "attach", "box", s.ID, "--from", "0"); r.exit != 0 ||
+		r.out != "before\nafter\n" || !strings.Contains(r.err, "was updated from 8.3.0 to 8.4.0") {
 		t.Errorf("an attached session after an automatic update: %s", r)
 	}
 	// An automatic update never installs an older version. It also does not install a version

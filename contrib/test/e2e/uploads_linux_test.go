@@ -51,7 +51,8 @@ func TestInterruptedUploadLeavesNoPartialVersion(t *testing.T) { // R3, R6
 			}
 			t.Cleanup(func() { proxy.Close() })
 			_, at, _ := net.SplitHostPort(proxy.Addr())
-			args := []string{"install", account + "@" + w.lab.PlaneAddr(), "-p", at, "-i", w.lab.KeyPath(), "--name", account, "--fingerprint", w.fingerprint(h), "--json"}
+			args := []string{"install", account + "@" + w.lab.PlaneAddr(), "-p", at,
+				"-i", w.lab.KeyPath(), "--name", account, "--fingerprint", w.fingerprint(h), "--json"}
 			var named []string
 			cut := 0
 			for i := range 5 {
@@ -106,7 +107,8 @@ func TestRepairKeepsRunningProgram(t *testing.T) { // R3
 	w.sh(h, "dana", "cd "+dataGlob+"/current && cp agentd x && echo more >>x && mv -f x agentd && sed -i 's/a/b/' plugins.lock")
 
 	data := strings.TrimSpace(w.sh(h, "dana", "cd "+dataGlob+" && pwd -P"))
-	renames := watchRenames(t, h.Root(), []string{data, data + "/versions", data + "/service", "/home/dana/.config/systemd/user", "/home/dana/.local/share/fleet-agent"})
+	renames := watchRenames(t, h.Root(),
+		[]string{data, data + "/versions", data + "/service", "/home/dana/.config/systemd/user", "/home/dana/.local/share/fleet-agent"})
 	var doc wire.Install
 	if err := json.Unmarshal([]byte(w.must("fleet", w.installArgs(h, "dana", "box", "--json")...)), &doc); err != nil {
 		t.Fatal(err)

@@ -36,7 +36,8 @@ func TestVendorShipsServiceManager(t *testing.T) { // R40
 	t.Run("a plugin that starts nothing", func(t *testing.T) {
 		w := w.as(t)
 		w.vendor("bad", "fleet-service-bad-idle", "fleet-service-bad-fails")
-		if r := w.fails(1, "2 of", "plugin", "test", w.dir+"/fleet-service-bad-idle"); !strings.Contains(r.out, "Start does nothing") || !strings.Contains(r.out, "Spec.Argv") {
+		if r := w.fails(1, "2 of", "plugin", "test", w.dir+"/fleet-service-bad-idle"); !strings.Contains(r.out, "Start does nothing") ||
+			!strings.Contains(r.out, "Spec.Argv") {
 			t.Errorf("want both faults, got %s", r)
 		}
 		w.must("fleet", "plugin", "install", w.dir+"/fleet-service-bad-fails")

@@ -237,8 +237,17 @@ func (p *Plane) answer(w http.ResponseWriter, r *http.Request, body []byte) (gen
 	case r.URL.Path == wire.PathCheck:
 		p.promote(generation)
 		p.marks++
-		b, _ := json.Marshal(wire.CheckAnswer{Machine: p.Machine, Generation: generation, IntervalS: p.IntervalS, MinGapS: p.TestFloorS,
-			TestFloorS: p.TestFloorS, Mark: "m" + strconv.Itoa(p.marks), PlaneTime: time.Now().Add(p.ahead), Requests: p.Requests, OrdersWaiting: p.OrdersWaiting})
+		b, _ := json.Marshal(wire.CheckAnswer{
+			Machine:       p.Machine,
+			Generation:    generation,
+			IntervalS:     p.IntervalS,
+			MinGapS:       p.TestFloorS,
+			TestFloorS:    p.TestFloorS,
+			Mark:          "m" + strconv.Itoa(p.marks),
+			PlaneTime:     time.Now().Add(p.ahead),
+			Requests:      p.Requests,
+			OrdersWaiting: p.OrdersWaiting,
+		})
 		w.Write(b)
 	case r.URL.Path == wire.PathRotate:
 		var req wire.RotateRequest

@@ -63,14 +63,58 @@ func NewAgents(t *testing.T) *Agents {
 	mux.HandleFunc("POST "+wire.PathUndrain, status("running"))
 	mux.HandleFunc("GET "+wire.PathSessions, func(w http.ResponseWriter, r *http.Request) {
 		json.NewEncoder(w).Encode(wire.Sessions{Schema: wire.SchemaSessions, Sessions: []wire.Session{
-			{ID: "s_aaaaaaaaaa", Machine: r.Header.Get("Authorization")[len("Bearer "):], Argv0: "make", State: wire.SessionRunning, StartedAt: *clitest.At("2026-01-02T03:04:05Z"), UptimeS: 90, Clients: 1, PID: 7},
-			{ID: "s_bbbbbbbbbb", Argv0: "a-program-with-a-name-that-goes-on-and-on", State: wire.SessionExited, StartedAt: *clitest.At("2026-01-02T03:04:05Z"), UptimeS: 3, Exit: &wire.SessionExit{Code: 137, Signal: "KILL", At: *clitest.At("2026-01-02T03:04:08Z")}}}})
+			{
+				ID:        "s_aaaaaaaaaa",
+				Machine:   r.Header.Get("Authorization")[len("Bearer "):],
+				Argv0:     "make",
+				State:     wire.SessionRunning,
+				StartedAt: *clitest.At("2026-01-02T03:04:05Z"),
+				UptimeS:   90,
+				Clients:   1,
+				PID:       7,
+			},
+			{
+				ID:        "s_bbbbbbbbbb",
+				Argv0:     "a-program-with-a-name-that-goes-on-and-on",
+				State:     wire.SessionExited,
+				StartedAt: *clitest.At("2026-01-02T03:04:05Z"),
+				UptimeS:   3,
+				Exit:      &wire.SessionExit{Code: 137, Signal: "KILL", At: *clitest.At("2026-01-02T03:04:08Z")},
+			}}})
 	})
 	mux.HandleFunc("GET "+wire.PathLogs, func(w http.ResponseWriter, r *http.Request) { fmt.Fprintf(w, "last %s\nand\xff", r.FormValue("n")) })
 	files := []wire.FileInfo{
-		{Name: "notes.txt", Path: "/home/deploy/notes.txt", Type: wire.FileRegular, Size: 1234, Mode: "0644", UID: 1000, GID: 1000, ModifiedAt: *clitest.At("2026-01-02T03:04:05Z"), ETag: "0a1b2c"},
-		{Name: "\xff", Path: "/home/deploy/\xff", Type: wire.FileFIFO, Mode: "0600", UID: 1000, GID: 100, ModifiedAt: *clitest.At("2026-01-02T03:04:05Z"), ETag: "0a1b2d"},
-		{Name: "current", Path: "/home/deploy/current", Type: wire.FileSymlink, Size: 8, Mode: "0777", ModifiedAt: *clitest.At("2026-01-02T03:04:05Z"), Target: "releases", ETag: "0a1b2e"},
+		{
+			Name:       "notes.txt",
+			Path:       "/home/deploy/notes.txt",
+			Type:       wire.FileRegular,
+			Size:       1234,
+			Mode:       "0644",
+			UID:        1000,
+			GID:        1000,
+			ModifiedAt: *clitest.At("2026-01-02T03:04:05Z"),
+			ETag:       "0a1b2c",
+		},
+		{
+			Name:       "\xff",
+			Path:       "/home/deploy/\xff",
+			Type:       wire.FileFIFO,
+			Mode:       "0600",
+			UID:        1000,
+			GID:        100,
+			ModifiedAt: *clitest.At("2026-01-02T03:04:05Z"),
+			ETag:       "0a1b2d",
+		},
+		{
+			Name:       "current",
+			Path:       "/home/deploy/current",
+			Type:       wire.FileSymlink,
+			Size:       8,
+			Mode:       "0777",
+			ModifiedAt: *clitest.At("2026-01-02T03:04:05Z"),
+			Target:     "releases",
+			ETag:       "0a1b2e",
+		},
 	}
 	mux.HandleFunc("GET "+wire.PathFiles+"{path...}", func(w http.ResponseWriter, r *http.Request) {
 		enc := json.NewEncoder(w)
@@ -101,7 +145,11 @@ func NewAgents(t *testing.T) *Agents {
 			{Event: wire.WatchAttributes, Directory: true},
 			{Event: wire.WatchUnwatched, Path: "src/secret", Directory: true, Reason: wire.UnwatchedForbidden},
 			{Event: wire.WatchOverflow, Reason: wire.OverflowKernel},
-			{Event: wire.WatchEnded, Error: &wire.ErrorDetail{Code: wire.CodeWatchLimit, Message: "cannot watch /home/deploy/x: too many watches", Hint: "raise it"}},
+			{Event: wire.WatchEnded, Error: &wire.ErrorDetail{
+				Code:    wire.CodeWatchLimit,
+				Message: "cannot watch /home/deploy/x: too many watches",
+				Hint:    "raise it",
+			}},
 		} {
 			ev.Token = fmt.Sprintf("%s.%d", cmp.Or(r.FormValue("from"), r.FormValue("path")), i+1)
 			enc.Encode(ev)

@@ -22,11 +22,24 @@ func (p *Plane) persons(mux *http.ServeMux) {
 	})
 	mux.HandleFunc("POST "+wire.PathPersons+"/{name}/lock", func(w http.ResponseWriter, r *http.Request) {
 		p.did("lock %s", r.PathValue("name"))
-		clitest.AnswerJSON(w, wire.PersonChanged{Schema: wire.SchemaPersonChanged, Name: r.PathValue("name"), Change: wire.PersonLocked, Orders: 3, SignerOn: []wire.SignerOn{{Machine: clitest.IDNew, Name: "web-1", Key: "SHA256:" + strings.Repeat("A", 43)}},
-			Sessions: 2, Tokens: []string{"ci"}, Invitations: 1, Machines: 2})
+		clitest.AnswerJSON(w, wire.PersonChanged{
+			Schema:      wire.SchemaPersonChanged,
+			Name:        r.PathValue("name"),
+			Change:      wire.PersonLocked,
+			Orders:      3,
+			SignerOn:    []wire.SignerOn{{Machine: clitest.IDNew, Name: "web-1", Key: "SHA256:" + strings.Repeat("A", 43)}},
+			Sessions:    2,
+			Tokens:      []string{"ci"},
+			Invitations: 1,
+			Machines:    2,
+		})
 	})
 	mux.HandleFunc("POST "+wire.PathWebLinks, func(w http.ResponseWriter, _ *http.Request) {
-		clitest.AnswerJSON(w, wire.WebLink{Schema: wire.SchemaWebLink, URL: "https://plane" + wire.PathSignInPage + "?link=fl_link", ExpiresAt: *clitest.At("2026-01-02T03:06:05Z")})
+		clitest.AnswerJSON(w, wire.WebLink{
+			Schema:    wire.SchemaWebLink,
+			URL:       "https://plane" + wire.PathSignInPage + "?link=fl_link",
+			ExpiresAt: *clitest.At("2026-01-02T03:06:05Z"),
+		})
 	})
 	mux.HandleFunc("POST "+wire.PathMachines+"/{id}/transfer", func(w http.ResponseWriter, r *http.Request) {
 		var req wire.TransferRequest

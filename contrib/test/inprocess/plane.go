@@ -43,8 +43,14 @@ const IDGone = "m_dddddddddddddddddddddddddd"
 func NewPlane(t *testing.T) *Plane {
 	t.Helper()
 	p := &Plane{t: t, Home: t.TempDir(), Machines: clitest.Machines(), Audit: clitest.AuditChain(3), Refuse: map[string]int{},
-		deleted: map[string]wire.Deleted{IDGone: {Machine: IDGone, Name: "old", At: *clitest.At("2026-01-02T03:04:05Z"), By: "person:dana", LastPresented: clitest.At("2026-01-02T03:05:00Z")}},
-		tokens:  clitest.Tokens()}
+		deleted: map[string]wire.Deleted{IDGone: {
+			Machine:       IDGone,
+			Name:          "old",
+			At:            *clitest.At("2026-01-02T03:04:05Z"),
+			By:            "person:dana",
+			LastPresented: clitest.At("2026-01-02T03:05:00Z"),
+		}},
+		tokens: clitest.Tokens()}
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET "+wire.PathMachines, p.list)
 	mux.HandleFunc("GET "+wire.PathMachines+"/{id}", p.one)
@@ -54,7 +60,15 @@ func NewPlane(t *testing.T) *Plane {
 	mux.HandleFunc("POST "+wire.PathMachines+"/{id}/requests", p.ask)
 	mux.HandleFunc("GET "+wire.PathAudit, p.auditLog)
 	mux.HandleFunc("GET "+wire.PathWhoami, func(w http.ResponseWriter, _ *http.Request) {
-		clitest.AnswerJSON(w, wire.Whoami{Schema: wire.SchemaWhoami, Plane: "https://plane", Kind: "person", Name: "dana", Role: "owner", Key: "SHA256:abc", ExpiresAt: clitest.At("2026-01-02T15:04:05Z")})
+		clitest.AnswerJSON(w, wire.Whoami{
+			Schema:    wire.SchemaWhoami,
+			Plane:     "https://plane",
+			Kind:      "person",
+			Name:      "dana",
+			Role:      "owner",
+			Key:       "SHA256:abc",
+			ExpiresAt: clitest.At("2026-01-02T15:04:05Z"),
+		})
 	})
 	mux.HandleFunc("POST "+wire.PathLogout, func(w http.ResponseWriter, _ *http.Request) { p.did("logout"); clitest.AnswerJSON(w, struct{}{}) })
 	mux.HandleFunc("GET "+wire.PathTokens, func(w http.ResponseWriter, _ *http.Request) {

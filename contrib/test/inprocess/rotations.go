@@ -12,15 +12,37 @@ import (
 // SampleRotation returns a rotation with two stragglers: a machine, and an unidentified caller of the enroll
 // endpoint.
 func SampleRotation() wire.MaterialRotation {
-	return wire.MaterialRotation{Schema: wire.SchemaMaterialRotation, Kind: wire.MaterialGate, State: wire.RotationRunning, Step: wire.StepRoll,
-		Version: 4, From: 4, To: 5, Target: 5, Retiring: 4, By: "person:dana", StartedAt: clitest.At("2026-01-02T03:00:00Z"), StepAt: clitest.At("2026-01-02T03:00:01Z"),
-		Waiting: "machines to present the new version", Machines: wire.RotationMachines{All: 3, Moved: 2},
-		Uses:  wire.RotationUses{Count: 3, LastAt: clitest.At("2026-01-02T03:00:05Z"), FlatS: 2, NeededS: 70},
-		Leave: []string{}, Missed: []wire.RotationStraggler{},
+	return wire.MaterialRotation{
+		Schema:    wire.SchemaMaterialRotation,
+		Kind:      wire.MaterialGate,
+		State:     wire.RotationRunning,
+		Step:      wire.StepRoll,
+		Version:   4,
+		From:      4,
+		To:        5,
+		Target:    5,
+		Retiring:  4,
+		By:        "person:dana",
+		StartedAt: clitest.At("2026-01-02T03:00:00Z"),
+		StepAt:    clitest.At("2026-01-02T03:00:01Z"),
+		Waiting:   "machines to present the new version",
+		Machines:  wire.RotationMachines{All: 3, Moved: 2},
+		Uses:      wire.RotationUses{Count: 3, LastAt: clitest.At("2026-01-02T03:00:05Z"), FlatS: 2, NeededS: 70},
+		Leave:     []string{},
+		Missed:    []wire.RotationStraggler{},
 		Stragglers: []wire.RotationStraggler{
-			{Machine: clitest.IDWeb, Name: "web-1\x1b[31m", Presence: wire.Absent, LastCheck: clitest.At("2026-01-01T03:00:05Z"), Version: 4, Uses: 2, LastUsed: clitest.At("2026-01-01T03:00:05Z")},
+			{
+				Machine:   clitest.IDWeb,
+				Name:      "web-1\x1b[31m",
+				Presence:  wire.Absent,
+				LastCheck: clitest.At("2026-01-01T03:00:05Z"),
+				Version:   4,
+				Uses:      2,
+				LastUsed:  clitest.At("2026-01-01T03:00:05Z"),
+			},
 			{Endpoint: wire.PathEnroll, Uses: 1, LastUsed: clitest.At("2026-01-02T03:00:05Z")}},
-		Replicas: []wire.RotationReplica{{ID: "planed", Versions: []int64{4, 5}, At: *clitest.At("2026-01-02T03:00:05Z")}}}
+		Replicas: []wire.RotationReplica{{ID: "planed", Versions: []int64{4, 5}, At: *clitest.At("2026-01-02T03:00:05Z")}},
+	}
 }
 
 // rotations serves a rotation of the gate token and one of the URL. Each ends when --leave names both stragglers, or

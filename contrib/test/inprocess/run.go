@@ -34,6 +34,11 @@ func (p *Plane) RunOnFakeClock(args ...string) (out, errOut string, exit int) {
 func (p *Plane) RunWithInput(stdin string, args ...string) (out, errOut string, exit int) {
 	p.t.Helper()
 	var o, e bytes.Buffer
-	exit = cli.Main(append([]string{"fleet"}, args...), command.IO{Stdin: strings.NewReader(stdin), Stdout: &o, Stderr: &e, Getenv: p.Getenv}, installenv.Build{Version: "1.2.3"})
+	exit = cli.Main(append([]string{"fleet"}, args...), command.IO{
+		Stdin:  strings.NewReader(stdin),
+		Stdout: &o,
+		Stderr: &e,
+		Getenv: p.Getenv,
+	}, installenv.Build{Version: "1.2.3"})
 	return o.String(), e.String(), exit
 }

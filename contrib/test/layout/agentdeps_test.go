@@ -38,7 +38,8 @@ func TestAgentLinksNoPluginRuntime(t *testing.T) {
 		if p == "fleet.example/fleet/plugins/sdk/floor" || p == "fleet.example/fleet/plugins/sdk/timesync" {
 			continue
 		}
-		if strings.HasPrefix(p, "google.golang.org/") || strings.Contains(p, "x/crypto/ssh/agent") || strings.Contains(p, "pkg/sftp") || strings.Contains(p, "go-plugin") ||
+		if strings.HasPrefix(p, "google.golang.org/") || strings.Contains(p, "x/crypto/ssh/agent") ||
+			strings.Contains(p, "pkg/sftp") || strings.Contains(p, "go-plugin") ||
 			strings.HasPrefix(p, "fleet.example/fleet/planed") || strings.HasPrefix(p, "fleet.example/fleet/plugins") {
 			t.Errorf("agentd links %s", p)
 		}

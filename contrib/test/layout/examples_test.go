@@ -68,7 +68,8 @@ func TestManualPagesShowTheHelp(t *testing.T) {
 	if err != nil || warnings.Len() > 0 {
 		t.Errorf("groff: %v: %s", err, &warnings)
 	}
-	for _, want := range []string{"fleet-person-key-add(1)", "--accept-lost-work", "[$FLEET_PLANE]", "130  interrupted", `-- sh -c 'df -h / | tail -n 1'`, "--owner dana \\\n"} {
+	for _, want := range []string{"fleet-person-key-add(1)", "--accept-lost-work",
+		"[$FLEET_PLANE]", "130  interrupted", `-- sh -c 'df -h / | tail -n 1'`, "--owner dana \\\n"} {
 		if !bytes.Contains(text, []byte(want)) {
 			t.Errorf("no page contains %q", want)
 		}

@@ -19,7 +19,8 @@ import (
 func eachSourceNode(t *testing.T, visit func(path string, n ast.Node)) {
 	const top = "../../../"
 	read := func(path string, _ fs.DirEntry, err error) error {
-		if err != nil || !strings.HasSuffix(path, ".go") || strings.HasSuffix(path, "_test.go") || strings.Contains(path, "testdata") || strings.Contains(path, "test/") {
+		if err != nil || !strings.HasSuffix(path, ".go") || strings.HasSuffix(path, "_test.go") ||
+			strings.Contains(path, "testdata") || strings.Contains(path, "test/") {
 			return err
 		}
 		file, err := parser.ParseFile(token.NewFileSet(), path, nil, parser.SkipObjectResolution)
@@ -49,8 +50,9 @@ var (
 	// unfilledWord has the words for things that exist, so that the program can know them.
 	unfilledWord = regexp.MustCompile(`[ =.](MACHINES?|NAME|DIR|HOST|ORDER|BATCH|SESSION|PERSON|RELEASE|VALUE)\b`)
 	// personChooses has the places at which only the person knows the value: something new, or one of many.
-	personChooses = regexp.MustCompile(`(team add|--key|--invite|person add|token add|admit|image build|--name|--release|rename \S+|token rm|image retire|team rm) NAME|` +
-		`(team init|team forget|--each|=VERSION|init --data|export --data) DIR|(install|link \S+|--host) HOST`)
+	personChooses = regexp.MustCompile(
+		`(team add|--key|--invite|person add|token add|admit|image build|--name|--release|rename \S+|token rm|image retire|team rm) NAME|` +
+			`(team init|team forget|--each|=VERSION|init --data|export --data) DIR|(install|link \S+|--host) HOST`)
 	// filledLater has the sources whose word MACHINE passes through fault.ForMachine or command.App.Guesses.
 	filledLater = []string{"agentd/", "plugins/", "core/cli/guesses.go", "core/workstation/batch/each.go", "core/remote/fanout/fanout.go",
 		"core/install/steps/serviceplan.go", "core/install/steps/servicerecovery.go", "core/install/servicestate/", "planed/machine/blockers.go"}

@@ -85,14 +85,31 @@ var rules = []rule{
 	{from: []string{"core/protocol/wire"}, may: []string{"core/protocol/wire"}, why: "agentd and planed share it, so it depends only on the standard library"},
 	{from: []string{"plugins/proto"}, may: []string{"plugins/proto"}, why: "vendors import it without the rest of fleet"},
 	{from: []string{"plugins/sdk"}, may: []string{"plugins/sdk", "plugins/proto"}, why: "vendors import it without the rest of fleet"},
-	{from: []string{"contrib/vendorplugin"}, may: []string{"plugins/sdk", "plugins/proto", "contrib/vendorplugin"}, why: "the vendor template uses only what vendors can use"},
+	{
+		from: []string{"contrib/vendorplugin"},
+		may:  []string{"plugins/sdk", "plugins/proto", "contrib/vendorplugin"},
+		why:  "the vendor template uses only what vendors can use",
+	},
 	{from: []string{"agentd"}, may: []string{"agentd", "core", "plugins/sdk"}, why: "agentd and planed share only the wire types"},
 	{from: []string{"planed"}, may: []string{"planed", "core"}, why: "agentd and planed share only the wire types"},
-	{from: []string{"core"}, may: []string{"core", "plugins/sdk", "plugins/firstparty", "transports/direct"}, why: "core is below agentd and planed, and starts plugins as programs"},
-	{from: []string{"core/workstation"}, may: []string{"core/client", "core/command", "core/depot", "core/fault", "core/install", "core/plugin", "core/protocol", "core/secret", "core/ssh", "core/system", "core/text", "core/workstation", "plugins/sdk", "transports/direct"}, why: "the decisions do not know the commands in core/cli"},
+	{
+		from: []string{"core"},
+		may:  []string{"core", "plugins/sdk", "plugins/firstparty", "transports/direct"},
+		why:  "core is below agentd and planed, and starts plugins as programs",
+	},
+	{
+		from: []string{"core/workstation"},
+		may: []string{"core/client", "core/command", "core/depot", "core/fault", "core/install", "core/plugin", "core/protocol", "core/secret", "core/ssh",
+			"core/system", "core/text", "core/workstation", "plugins/sdk", "transports/direct"},
+		why: "the decisions do not know the commands in core/cli",
+	},
 	{from: []string{"plugins"}, may: []string{"plugins", "transports"}, why: "our plugins use only what vendors can use"},
 	{from: []string{"transports"}, may: []string{"transports", "plugins/sdk"}, why: "our plugins use only what vendors can use"},
-	{from: []string{"agentd", "planed", "core", "plugins", "transports"}, may: []string{"agentd", "planed", "core", "plugins", "transports"}, why: "nothing imports cmd or contrib"},
+	{
+		from: []string{"agentd", "planed", "core", "plugins", "transports"},
+		may:  []string{"agentd", "planed", "core", "plugins", "transports"},
+		why:  "nothing imports cmd or contrib",
+	},
 }
 
 func TestImportsGoInOneDirection(t *testing.T) {
@@ -196,10 +213,13 @@ var lean = []struct {
 	why     string
 }{
 	{"cmd/fleet", []string{"fmt", "reflect", "net", "crypto", "encoding", "github.com"}, "fleet starts with every call"},
-	{"cmd/agentd", []string{"google.golang.org/grpc", "google.golang.org/protobuf", "github.com/hashicorp/go-plugin", "github.com/minio", module + "agentd/relay", module + "core/ssh", module + "core/cli", module + "core/workstation"}, "agentd always runs on the machine"},
-	{"cmd/fleet-plugins", []string{module + "core/ssh", module + "core/cli", module + "core/workstation", module + "core/workstation/teamdir", module + "core/client/planeclient"}, "every machine carries the installer's steps, and none needs the workstation's code"},
+	{"cmd/agentd", []string{"google.golang.org/grpc", "google.golang.org/protobuf", "github.com/hashicorp/go-plugin", "github.com/minio",
+		module + "agentd/relay", module + "core/ssh", module + "core/cli", module + "core/workstation"}, "agentd always runs on the machine"},
+	{"cmd/fleet-plugins", []string{module + "core/ssh", module + "core/cli", module + "core/workstation", module + "core/workstation/teamdir",
+		module + "core/client/planeclient"}, "every machine carries the installer's steps, and none needs the workstation's code"},
 	{"cmd/agentd-shim", []string{"google.golang.org/grpc", "google.golang.org/protobuf", "net/http", "crypto/tls"}, "agentd-shim runs for every session"},
-	{"cmd/planed", []string{"google.golang.org/grpc", "github.com/hashicorp/go-plugin", module + "agentd", module + "core/depot"}, "planed has no plugins, and does not know of depots"},
+	{"cmd/planed", []string{"google.golang.org/grpc", "github.com/hashicorp/go-plugin", module + "agentd", module + "core/depot"},
+		"planed has no plugins, and does not know of depots"},
 	{"cmd/depotd", []string{"google.golang.org/grpc", "go.etcd.io/bbolt", module + "planed", module + "agentd"}, "depotd is a small program of its own"},
 }
 

@@ -88,12 +88,18 @@ func makefileFlags(t *testing.T) []string {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, want := range []string{"LDFLAGS   = -s -w ", "-buildid=) -X main.version=", "-trimpath -buildvcs=false -gcflags all=-dwarf=false", "export CGO_ENABLED = 0"} {
+	for _, want := range []string{
+		"LDFLAGS   = -s -w ",
+		"-buildid=) -X main.version=",
+		"-trimpath -buildvcs=false -gcflags all=-dwarf=false",
+		"export CGO_ENABLED = 0",
+	} {
 		if !strings.Contains(string(b), want) {
 			t.Fatalf("the Makefile no longer builds with %q", want)
 		}
 	}
-	return []string{"-tags", "urfave_cli_no_docs", "-trimpath", "-gcflags", "all=-dwarf=false", "-ldflags", "-s -w -buildid= -X main.version=1.0.0", "-buildvcs=false"}
+	return []string{"-tags", "urfave_cli_no_docs", "-trimpath", "-gcflags",
+		"all=-dwarf=false", "-ldflags", "-s -w -buildid= -X main.version=1.0.0", "-buildvcs=false"}
 }
 
 // copyPackages copies the module files and the packages of this module that the program

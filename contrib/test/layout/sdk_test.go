@@ -12,7 +12,8 @@ import (
 // other part of fleet.
 func TestSDKImportsNothingElseOfFleet(t *testing.T) {
 	const root = "fleet.example/fleet/"
-	out, err := exec.Command("go", "list", "-deps", root+"plugins/sdk", root+"plugins/proto/...", root+"plugins/sdk/conformance", root+"contrib/vendorplugin/...").Output()
+	out, err := exec.Command("go", "list", "-deps", root+"plugins/sdk", root+"plugins/proto/...",
+		root+"plugins/sdk/conformance", root+"contrib/vendorplugin/...").Output()
 	if err != nil {
 		t.Fatal(err)
 	}

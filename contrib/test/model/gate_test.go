@@ -114,12 +114,18 @@ func (p *plane) openGate() error {
 	p.gate = gatetoken.New(p.gateFile, "")
 	p.engine = &rotation.Engine{Kind: wire.MaterialGate, Store: dyingStore{p.store, &p.mortal}, Replica: "plane", Flat: gatePolicy.Flat,
 		Log: hclog.NewNullLogger(), Now: time.Now,
-		Material: dyingGate{gatetoken.SharedSetting{Gate: p.gate, Store: p.store, Pool: gatetoken.FilePool(p.gateFile + ".pool"), Log: hclog.NewNullLogger(), Present: func(ctx context.Context, v string) (bool, error) {
-			p.mu.Lock()
-			h := p.handler
-			p.mu.Unlock()
-			return api.Present(ctx, h, v, "")
-		}}, &p.mortal, p.gateFile}}
+		Material: dyingGate{gatetoken.SharedSetting{
+			Gate:  p.gate,
+			Store: p.store,
+			Pool:  gatetoken.FilePool(p.gateFile + ".pool"),
+			Log:   hclog.NewNullLogger(),
+			Present: func(ctx context.Context, v string) (bool, error) {
+				p.mu.Lock()
+				h := p.handler
+				p.mu.Unlock()
+				return api.Present(ctx, h, v, "")
+			},
+		}, &p.mortal, p.gateFile}}
 	p.engine.Init()
 	return p.engine.Reload(context.Background())
 }

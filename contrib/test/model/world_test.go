@@ -184,7 +184,11 @@ func newWorld(dir string, boxes int) (*world, error) {
 }
 
 func worldOf(p *plane, boxes int) *world {
-	w := &world{plane: p, net: &network{plane: p, heard: map[string]message{}, refused: map[string]int{}, disks: map[string]*disk{}}, secrets: map[string]map[secret.Digest]known{}}
+	w := &world{
+		plane:   p,
+		net:     &network{plane: p, heard: map[string]message{}, refused: map[string]int{}, disks: map[string]*disk{}},
+		secrets: map[string]map[secret.Digest]known{},
+	}
 	for range boxes {
 		w.boxes = append(w.boxes, &box{disk: newDisk(w.written), installation: secret.New("").Digest()})
 	}
@@ -358,7 +362,8 @@ func (w *world) holds(rows map[string]*machine.Row, b *box) error {
 	}
 	for i, image := range b.disk.images() {
 		if !accepted(r, image) {
-			return fmt.Errorf("%s, generation %d: a power cut could leave a disk without an accepted credential (image %d): %s", b.id, r.Credential.Generation, i, names(image))
+			return fmt.Errorf("%s, generation %d: a power cut could leave a disk without an accepted credential (image %d): %s",
+				b.id, r.Credential.Generation, i, names(image))
 		}
 	}
 	return nil
@@ -418,7 +423,8 @@ func (w *world) thief(rows map[string]*machine.Row, rotates bool) error {
 			fresh := http.Header{wire.HeaderCheck: {"instance=thief; seq=1"}}
 			tries := []message{{"POST", wire.PathCheck, fresh, []byte("{}"), ""}}
 			if rotates {
-				tries = append(tries, message{"POST", wire.PathRotate, fresh, fmt.Appendf(nil, `{"generation":%d,"digest":"%s"}`, k.generation+1, secret.New("fm_").Digest().Hex()), ""})
+				tries = append(tries, message{"POST", wire.PathRotate, fresh,
+					fmt.Appendf(nil, `{"generation":%d,"digest":"%s"}`, k.generation+1, secret.New("fm_").Digest().Hex()), ""})
 			}
 			w.net.mu.Lock()
 			if m, ok := w.net.heard[id]; ok {

@@ -178,7 +178,8 @@ func TestQuietRotationSpeaksOnlyOfFailures(t *testing.T) {
 		{"rotate gate --status", 2, "--quiet"},
 	} {
 		out, errOut, exit := w.run("", "fleet", append(strings.Fields(c.args), "--quiet")...)
-		if exit != c.exit || out != "" || !strings.Contains(errOut, c.words) || (errOut == "") != (exit == 0) || errOut != "" && !strings.HasPrefix(errOut, "fleet") {
+		if exit != c.exit || out != "" || !strings.Contains(errOut, c.words) ||
+			(errOut == "") != (exit == 0) || errOut != "" && !strings.HasPrefix(errOut, "fleet") {
 			t.Errorf("fleet %s --quiet: exit %d: %q, %q", c.args, exit, out, errOut)
 		}
 	}

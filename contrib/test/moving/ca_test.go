@@ -26,7 +26,8 @@ func (w *world) newRoot() (pin string) {
 			Pin string `json:"pin"`
 		} `json:"root"`
 	}
-	if err := json.Unmarshal([]byte(w.must("planed", "ca", "new-root", "--data", w.data, "--root-key-out", w.root+"/key-of-"+freeAddr(w.t), "--json")), &doc); err != nil {
+	if err := json.Unmarshal([]byte(w.must("planed", "ca", "new-root", "--data", w.data, "--root-key-out", w.root+"/key-of-"+freeAddr(w.t), "--json")),
+		&doc); err != nil {
 		w.t.Fatal(err)
 	}
 	w.plane.cmd.Process.Signal(syscall.SIGHUP)
@@ -136,7 +137,8 @@ func TestCARotation(t *testing.T) { // R26, R27
 		Root    struct{ Pin string }
 		Trusted []struct{ Pin string }
 	}
-	if err := json.Unmarshal([]byte(w.must("planed", "ca", "show", "--data", w.data, "--json")), &shown); err != nil || shown.Root.Pin != pin || len(shown.Trusted) != 0 {
+	if err := json.Unmarshal([]byte(w.must("planed", "ca", "show", "--data", w.data, "--json")), &shown); err != nil ||
+		shown.Root.Pin != pin || len(shown.Trusted) != 0 {
 		t.Fatalf("want the new root and no other trusted root, got %+v, %v", shown, err)
 	}
 	w.fleetTrusts(second)

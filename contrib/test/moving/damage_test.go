@@ -86,7 +86,8 @@ func testDamagedFiles(t *testing.T, how string) {
 	a.ready()
 	a.stop()
 
-	repaired := []string{"credential", "plane.json", "certificate", "installation", "proxy.json", "service.json", "login.json", "removed-signers", "team-list", "signing-key"}
+	repaired := []string{"credential", "plane.json", "certificate", "installation",
+		"proxy.json", "service.json", "login.json", "removed-signers", "team-list", "signing-key"}
 	for _, name := range repaired {
 		before := readFile(t, a.data+"/"+name)
 		a.damage(name, how)
@@ -114,7 +115,8 @@ func testDamagedFiles(t *testing.T, how string) {
 	// No other file is needed, so the machine can lose all of them at once.
 	for _, entry := range must(os.ReadDir(a.data)) {
 		name := entry.Name()
-		if entry.Type().IsRegular() && must(entry.Info()).Size() > 0 && !slices.Contains(slices.Concat(repaired, lists, []string{"orders", "orders.note"}), name) {
+		if entry.Type().IsRegular() && must(entry.Info()).Size() > 0 &&
+			!slices.Contains(slices.Concat(repaired, lists, []string{"orders", "orders.note"}), name) {
 			a.damage(name, how)
 		}
 	}

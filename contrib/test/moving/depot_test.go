@@ -42,7 +42,8 @@ func (w *world) startDepotOf(gib string) (depot *process, arguments []string) {
 	b := w.t
 	addr := freeAddr(b)
 	log := new(programs.Output)
-	depot = run(b, log, w.env, "depotd", "serve", "--data", w.root+"/depot", "--listen", addr, "--url", "https://"+addr, "--signers", w.key+".pub", "--max-gib", gib)
+	depot = run(b, log, w.env, "depotd", "serve", "--data", w.root+"/depot", "--listen",
+		addr, "--url", "https://"+addr, "--signers", w.key+".pub", "--max-gib", gib)
 	b.Cleanup(func() { depot.end(syscall.SIGKILL) })
 	w.poll("the depot", func() error {
 		_, use, found := strings.Cut(log.String(), "  fleet ")
@@ -155,7 +156,8 @@ func BenchmarkDepotGiB(b *testing.B) {
 	depotBefore := w.depot.peakMiB(b)
 	for round := 0; b.Loop(); round++ {
 		curl := w.curlSeconds(file)
-		status, send, sender := w.timed(program("fleet"), "run", "box", "--file", file, "--fetch", "/etc/passwd", "--", "sh", "-c", "test -s large && cat /proc/$PPID/status")
+		status, send, sender := w.timed(program("fleet"), "run", "box", "--file", file,
+			"--fetch", "/etc/passwd", "--", "sh", "-c", "test -s large && cat /proc/$PPID/status")
 		id := fmt.Sprint("fetch", round)
 		_, pack, plain := w.timed(program("fleet"), "run", "box", "--id", id, "--fetch", file, "--", "true")
 		_, store, reader := w.timed(program("fleet"), "order", "output", id, "--to", w.root+"/"+id)

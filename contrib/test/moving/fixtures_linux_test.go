@@ -76,7 +76,13 @@ func newFixture(t *testing.T, release released.Release, bin, agentDir string) *f
 	w.env = []string{"HOME=" + root + "/home", "PATH=" + bin + ":/usr/bin:/bin", "XDG_RUNTIME_DIR=" + root + "/run", "FLEET_UPDATES=never",
 		programs.SilenceVariable(programs.Silence)}
 	w.args = []string{"serve", "--data", w.data, "--listen", host + ":18443", "--check-interval", "1s", "--test-floor", "200ms"}
-	f := &fixture{world: w, release: release, archive: "testdata/" + release.Name() + ".tar.gz", depotd: bin + "/depotd", depotURL: "https://" + host + ":18444"}
+	f := &fixture{
+		world:    w,
+		release:  release,
+		archive:  "testdata/" + release.Name() + ".tar.gz",
+		depotd:   bin + "/depotd",
+		depotURL: "https://" + host + ":18444",
+	}
 	f.sh(`find "$1" -mindepth 1 -delete; mkdir -m 700 "$1/home" "$1/run"`, root)
 	t.Cleanup(func() {
 		f.stop()

@@ -94,7 +94,8 @@ func Start(opts Options) (*Server, error) {
 func (s *Server) Standby() (*Server, error) {
 	return create(s.opts, s.password, func(standby *Server) error {
 		_, primary, _ := net.SplitHostPort(s.Addr)
-		if _, err := standby.run("pg_basebackup", "", "--port="+primary, "--pgdata=data", "--write-recovery-conf", "--checkpoint=fast", "--no-sync"); err != nil {
+		if _, err := standby.run("pg_basebackup", "", "--port="+primary, "--pgdata=data",
+			"--write-recovery-conf", "--checkpoint=fast", "--no-sync"); err != nil {
 			return err
 		}
 		return standby.Restart()

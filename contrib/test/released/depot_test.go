@@ -79,7 +79,8 @@ func testReleasedDepotKeepsShelfAndInvitation(t *testing.T, release Release) {
 		return d.Shelf("team").Put(t.Context(), room, "kept", []byte("tea"), time.Time{})
 	})
 
-	old := exec.CommandContext(t.Context(), depotd, "serve", "--data", dir+"/data", "--signers", dir+"/signers", "--listen", "127.0.0.1:0", "--url", "https://127.0.0.1")
+	old := exec.CommandContext(t.Context(), depotd, "serve", "--data", dir+"/data",
+		"--signers", dir+"/signers", "--listen", "127.0.0.1:0", "--url", "https://127.0.0.1")
 	out, err := old.StdoutPipe()
 	if err == nil {
 		err = old.Start()

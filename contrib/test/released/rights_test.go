@@ -98,7 +98,12 @@ func (w *workstation) age(fingerprint string) {
 	if err != nil {
 		w.t.Fatal(err)
 	}
-	if _, err := dirs.SaveLogin(w.t.Context(), p.URL(), p.RootsPEM(), fingerprint, wire.LoginAnswer{Token: session.Reveal(), Person: "dana", Role: wire.RoleOwner, ExpiresAt: wire.Time{Time: l.ExpiresAt}}); err != nil {
+	if _, err := dirs.SaveLogin(w.t.Context(), p.URL(), p.RootsPEM(), fingerprint, wire.LoginAnswer{
+		Token:     session.Reveal(),
+		Person:    "dana",
+		Role:      wire.RoleOwner,
+		ExpiresAt: wire.Time{Time: l.ExpiresAt},
+	}); err != nil {
 		w.t.Fatal(err)
 	}
 }
@@ -139,7 +144,8 @@ func newWorkstation(t *testing.T, programs string) (w *workstation, plane wire.P
 		t.Fatal(err)
 	}
 	key = ssh.FingerprintSHA256(newKey(t, filepath.Join(w.home, ".ssh", "id_ed25519")))
-	if err := json.Unmarshal([]byte(w.must(filepath.Join(programs, "planed"), "init", "--data", w.data, "--url", w.url, "--owner", "dana", "--json")), &plane); err != nil {
+	if err := json.Unmarshal([]byte(w.must(filepath.Join(programs, "planed"), "init", "--data", w.data, "--url", w.url, "--owner", "dana", "--json")),
+		&plane); err != nil {
 		t.Fatal(err)
 	}
 	w.start()
@@ -206,7 +212,8 @@ func TestChangesOfRightsWorkWithReleasedFleet(t *testing.T) { // R8
 	if err := os.Remove(other); err != nil {
 		t.Fatal(err)
 	}
-	if out, exit := w.run(newFleet, "person", "add", "mo", "--out", filepath.Join(w.home, "mo2.invite")); exit != 4 || !strings.Contains(out, second) || !strings.Contains(out, "fleet login "+w.url+" --key FILE") {
+	if out, exit := w.run(newFleet, "person", "add", "mo", "--out", filepath.Join(w.home, "mo2.invite")); exit != 4 ||
+		!strings.Contains(out, second) || !strings.Contains(out, "fleet login "+w.url+" --key FILE") {
 		t.Errorf("without the key: exit %d: %s", exit, out)
 	}
 }

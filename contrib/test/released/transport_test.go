@@ -35,7 +35,15 @@ func TestReleasedMuxRefusesChosenTransport(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		hello := mux.Hello{Op: mux.OpToken, Key: key, Host: "box", Plane: "https://plane.invalid", Machine: "m_aaaaaaaaaaaaaaaaaaaaaaaaaa", DataDir: "/data", Runtime: "/run/data"}
+		hello := mux.Hello{
+			Op:      mux.OpToken,
+			Key:     key,
+			Host:    "box",
+			Plane:   "https://plane.invalid",
+			Machine: "m_aaaaaaaaaaaaaaaaaaaaaaaaaa",
+			DataDir: "/data",
+			Runtime: "/run/data",
+		}
 		_, _, err = server.Do(ctx, hello, func() *sshconfig.Chain { return chain })
 		t.Log(err)
 		return err != nil && strings.Contains(err.Error(), "does not match the digest")

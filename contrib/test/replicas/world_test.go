@@ -100,7 +100,15 @@ func newWorldOf(t *testing.T, planed string, db pgtest.Database, flags ...string
 	w := &world{t: t, db: db, dir: must(os.MkdirTemp("", "fr")), url: "https://" + addr} // a short path, for the sockets
 	t.Cleanup(func() { os.RemoveAll(w.dir) })
 	for _, name := range []string{"a", "b", "c"} {
-		r := &replica{w: w, name: name, dir: w.dir + "/" + name, addr: must(port.Reserve()), program: planed, flags: flags, network: pgtest.NewProxy(t, db.Server.Addr)}
+		r := &replica{
+			w:       w,
+			name:    name,
+			dir:     w.dir + "/" + name,
+			addr:    must(port.Reserve()),
+			program: planed,
+			flags:   flags,
+			network: pgtest.NewProxy(t, db.Server.Addr),
+		}
 		r.url, w.all = "https://"+r.addr, append(w.all, r)
 		w.write(r.dir+".dsn", db.DSN(r.network.Addr)+"\n")
 		t.Cleanup(func() {
@@ -113,7 +121,8 @@ func newWorldOf(t *testing.T, planed string, db pgtest.Database, flags ...string
 	t.Cleanup(must(pgtest.StartBalancer(addr, w.a.addr, w.b.addr, w.c.addr)).Close)
 
 	var plane wire.Plane
-	w.ok(json.Unmarshal([]byte(w.must(planed, "init", "--data", w.a.dir, "--url", w.url, "--owner", "dana", "--root-key-out", w.dir+"/root.key", "--json")), &plane))
+	w.ok(json.Unmarshal([]byte(w.must(planed, "init", "--data", w.a.dir, "--url", w.url, "--owner", "dana", "--root-key-out", w.dir+"/root.key", "--json")),
+		&plane))
 	w.pin = plane.CAPin
 	w.must(planed, "gate", "new", w.a.dir+"/gate")
 	w.migrate(w.a.dir, w.a.dir+".dsn")

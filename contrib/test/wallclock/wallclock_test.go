@@ -228,7 +228,8 @@ func TestWrongClockKeepsIdentity(t *testing.T) { // R21, R22, R27, R30
 				m := w.row("clock_skew at the plane", func(m wire.Machine) bool {
 					return slices.ContainsFunc(m.Readiness.Blockers, skewed) && m.Credential.Generation >= 2 && m.Presence == wire.Present
 				})
-				if slices.ContainsFunc(m.Readiness.Blockers, func(b wire.Blocker) bool { return skewed(b) && b.Blocks() }) || m.Lifecycle.State != wire.LifecycleRunning {
+				if slices.ContainsFunc(m.Readiness.Blockers, func(b wire.Blocker) bool { return skewed(b) && b.Blocks() }) ||
+					m.Lifecycle.State != wire.LifecycleRunning {
 					t.Errorf("want a running machine with only a warning, got %+v", m)
 				}
 			} else if off < 10*time.Minute || !strings.Contains(s.LastCheck.Error, "clock") {
@@ -297,7 +298,9 @@ func TestClockStepDuringRotation(t *testing.T) { // R20, R21, R27
 					return m.Credential.Generation > before.Credential.Generation && !m.Credential.NextPending && m.Requests.Rotate == nil && checkedIn(m)
 				})
 			}
-			if s := w.status("the credential to work", func(s wire.AgentStatus) bool { return s.LastCheck != nil && s.LastCheck.OK }); s.Credential != wire.CredentialOK || s.Machine != w.id {
+			if s := w.status("the credential to work", func(s wire.AgentStatus) bool {
+				return s.LastCheck != nil && s.LastCheck.OK
+			}); s.Credential != wire.CredentialOK || s.Machine != w.id {
 				t.Errorf("want the same machine with a working credential, got %+v", s)
 			}
 		})

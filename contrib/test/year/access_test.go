@@ -45,7 +45,8 @@ func TestStolenLaptopNeedsThreeCommands(t *testing.T) {
 		theft := time.Now().Format(time.RFC3339)
 		w.mustf(dana, "fleet label logger-2 site=den thief=yes")
 
-		removal := w.exits(0, mo, "fleet team rm dana --distrust --since "+theft, "published or kept it", "signed its per-machine files", "fleet image retire logger")
+		removal := w.exits(0, mo, "fleet team rm dana --distrust --since "+theft,
+			"published or kept it", "signed its per-machine files", "fleet image retire logger")
 		w.typeHint(mo, "fleet image retire logger")
 		w.exits(0, mo, "fleet image ls", "logger", "retired")
 		w.people = without(w.people, dana)

@@ -28,10 +28,11 @@ func restartCommand(via reach.Reach) *command.Command {
 		Name:    "restart",
 		Args:    "MACHINE…|SELECTOR",
 		Summary: "restart the agent of a machine",
-		Help:    "Running sessions continue. If the agent is not running, fleet starts it, unless a user stopped it. In that case, use fleet start.\n\n" + agentmaint.Help,
-		Max:     -1,
-		Flags:   slices.Concat(command.JSONFlags(true), restartSpec.Flags(), opts.orOrder.Flags()),
-		Run:     factory.Run(opts.run),
+		Help: "Running sessions continue. If the agent is not running, fleet starts it, unless a user stopped it. In that case, use fleet start.\n\n" +
+			agentmaint.Help,
+		Max:   -1,
+		Flags: slices.Concat(command.JSONFlags(true), restartSpec.Flags(), opts.orOrder.Flags()),
+		Run:   factory.Run(opts.run),
 	}
 }
 

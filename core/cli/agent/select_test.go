@@ -55,7 +55,12 @@ func listing(t *testing.T) (run func(args ...string) (out, errOut string, exit i
 	}
 	return func(args ...string) (string, string, int) {
 		var o, e bytes.Buffer
-		exit := cli.Main(append([]string{"fleet-host"}, args...), command.IO{Stdin: strings.NewReader(""), Stdout: &o, Stderr: &e, Getenv: getenv}, installenv.Build{Version: "1"})
+		exit := cli.Main(append([]string{"fleet-host"}, args...), command.IO{
+			Stdin:  strings.NewReader(""),
+			Stdout: &o,
+			Stderr: &e,
+			Getenv: getenv,
+		}, installenv.Build{Version: "1"})
 		return o.String(), e.String(), exit
 	}, asked
 }
@@ -66,11 +71,13 @@ func TestDryRunOfSSHCommands(t *testing.T) {
 		*asked = nil
 		out, errOut, exit := run(verb, "--all", "--dry-run", "--jsonl")
 		*asked = slices.DeleteFunc(*asked, func(request string) bool { return request == "POST "+wire.PathResolve }) // update asks for the versions
-		if exit != fault.Partial || strings.Count(out, `"status":"dry_run","machine_id":`) != 2 || !strings.Contains(out, `"name":"box-c","ok":false,"exit":5,"error":{"code":"no_destination"`) ||
+		if exit != fault.Partial || strings.Count(out, `"status":"dry_run","machine_id":`) != 2 ||
+			!strings.Contains(out, `"name":"box-c","ok":false,"exit":5,"error":{"code":"no_destination"`) ||
 			!strings.HasSuffix(out, `{"schema":"fleet.summary/v1","ok":2,"failed":1}`+"\n") || !slices.Equal(*asked, []string{"GET " + wire.PathMachines}) {
 			t.Errorf("%s: exit %d, asked %v: %s%s", verb, exit, *asked, out, errOut)
 		}
-		if out, errOut, exit = run(verb, "box-b", "box-a", "--dry-run"); exit != 0 || strings.Index(out, "box-a") > strings.Index(out, "box-b") || strings.Count(out, "would ") != 2 {
+		if out, errOut, exit = run(verb, "box-b", "box-a", "--dry-run"); exit != 0 ||
+			strings.Index(out, "box-a") > strings.Index(out, "box-b") || strings.Count(out, "would ") != 2 {
 			t.Errorf("%s: exit %d: %s%s", verb, exit, out, errOut)
 		}
 	}

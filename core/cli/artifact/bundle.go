@@ -43,7 +43,8 @@ fleet-join.sh updates it.
 To add one machine without a code, use fleet admit instead. With --image, this command is the same as fleet image build.`,
 		Flags: opts.flags().With(
 			command.String(&opts.image, "image", "", "write the file for the disk image `NAME`, whose copies wait for approval"),
-			command.String(&opts.signersFile, "signers", "", "`FILE` with the public keys whose signatures a new machine accepts (default: your team's keys, or your login key)"),
+			command.String(&opts.signersFile, "signers", "",
+				"`FILE` with the public keys whose signatures a new machine accepts (default: your team's keys, or your login key)"),
 		),
 		Run: factory.Run(installenv.With(b, opts.run)),
 	}

@@ -50,7 +50,8 @@ func runRetire(ctx context.Context, c *factory.Call) error {
 		c.Notef("revoked %s at the plane", phrase.Count(ended, "join token", "join tokens"))
 	}
 	if retired > 0 {
-		c.Notef("retired %s in %s%s", phrase.Count(retired, "image", "images"), p.Team().Dir, team.WithGit(p.Team(), "; commit the change to share it with your team"))
+		c.Notef("retired %s in %s%s", phrase.Count(retired, "image", "images"), p.Team().Dir,
+			team.WithGit(p.Team(), "; commit the change to share it with your team"))
 	}
 	return showImages(ctx, c, p)
 }

@@ -71,7 +71,8 @@ func (c *auditChain) begin(e wire.AuditEntry) error {
 	case c.known.Seq == c.removed.Seq:
 		return auditBroken("entry %d has changed since the previous verification", c.known.Seq)
 	}
-	return fault.New(fault.Failure, "audit_pruned", "the plane's operator pruned the audit log up to entry %d, but this workstation has verified it only up to entry %d", c.removed.Seq, c.known.Seq).
+	return fault.New(fault.Failure, "audit_pruned",
+		"the plane's operator pruned the audit log up to entry %d, but this workstation has verified it only up to entry %d", c.removed.Seq, c.known.Seq).
 		WithHint("if you need the removed entries, ask the operator for the exported file; to accept the log without them, run fleet audit verify --reset")
 }
 

@@ -47,7 +47,8 @@ func TestAuditChainAcceptsOnlyRecordedRemovals(t *testing.T) {
 		"pruned without a record":                 {silent[3:], headOf(log[4]), "no entry records"},
 		"shortened":                               {log[:4], headOf(log[5]), "it ends at entry 4"},
 		"replaced after what was verified before": {other, headOf(log[7]), "has changed since the previous verification"},
-		"with a gap":                              {append(append([]wire.AuditEntry(nil), log[:2]...), log[3:]...), wire.AuditHead{}, "found entry 4 instead of entry 3"},
+		"with a gap": {append(append([]wire.AuditEntry(nil), log[:2]...), log[3:]...),
+			wire.AuditHead{}, "found entry 4 instead of entry 3"},
 	} {
 		chain := auditChain{known: c.known}
 		var err error

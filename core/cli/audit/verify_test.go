@@ -39,8 +39,10 @@ func TestAuditVerifyFindsEveryChange(t *testing.T) {
 				prev = p.Audit[i].Hash
 			}
 		}, "entry 3 has changed since the previous verification"},
-		"another head": {func(p *inprocess.Plane) { p.Head = &wire.AuditHead{Seq: 4, Hash: strings.Repeat("ab", 32)} }, "the plane reports entry 4 as the last one, but the last entry it sent is 3"},
-		"no prev":      {func(p *inprocess.Plane) { p.Audit[2].Prev = "zz" }, "entry 3 does not contain the previous entry's hash"},
+		"another head": {func(p *inprocess.Plane) {
+			p.Head = &wire.AuditHead{Seq: 4, Hash: strings.Repeat("ab", 32)}
+		}, "the plane reports entry 4 as the last one, but the last entry it sent is 3"},
+		"no prev": {func(p *inprocess.Plane) { p.Audit[2].Prev = "zz" }, "entry 3 does not contain the previous entry's hash"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			p := inprocess.NewPlane(t)

@@ -34,8 +34,13 @@ func cmdOrder(ts *testscript.TestScript, neg bool, args []string) {
 			return err
 		}
 		defer c.Close()
-		_, err = c.SubmitOrder(ctx, &wire.OrderSubmission{Machine: p.machines[args[0]].id, ID: args[1], Content: secret.Of(strings.Join(args[2:], " ")).Digest().Hex(),
-			ExpiresAt: wire.Time{Time: time.Now().Add(time.Hour)}, Sealed: []byte("age-encryption.org/v1\n")})
+		_, err = c.SubmitOrder(ctx, &wire.OrderSubmission{
+			Machine:   p.machines[args[0]].id,
+			ID:        args[1],
+			Content:   secret.Of(strings.Join(args[2:], " ")).Digest().Hex(),
+			ExpiresAt: wire.Time{Time: time.Now().Add(time.Hour)},
+			Sealed:    []byte("age-encryption.org/v1\n"),
+		})
 		return err
 	})
 }

@@ -191,7 +191,12 @@ func (p *plane) admit(ctx context.Context, name string, labels map[string]string
 	}
 	defer c.Close()
 	m := &machine{secret: secret.New("fm_")}
-	a, err := c.Admit(ctx, wire.AdmitRequest{InstallationDigest: secret.New("").Digest().Hex(), CredentialDigest: m.secret.Digest().Hex(), Name: name, Labels: labels})
+	a, err := c.Admit(ctx, wire.AdmitRequest{
+		InstallationDigest: secret.New("").Digest().Hex(),
+		CredentialDigest:   m.secret.Digest().Hex(),
+		Name:               name,
+		Labels:             labels,
+	})
 	m.id = a.Machine
 	p.machines[name] = m
 	return m.id, err

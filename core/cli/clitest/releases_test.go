@@ -118,7 +118,8 @@ func (p *plane) addKiosk(ctx context.Context, getenv func(string) string, name s
 	if err != nil {
 		return err
 	}
-	return errors.Join(state.Machines().KeepAudienceKey(id, localstate.AudienceKey{Name: name, Value: k.audienceKey.String()}), state.Machines().KeepKey(id, k.signing.Public()),
+	return errors.Join(state.Machines().KeepAudienceKey(id, localstate.AudienceKey{Name: name, Value: k.audienceKey.String()}),
+		state.Machines().KeepKey(id, k.signing.Public()),
 		p.check(ctx, name, k.checkBody()))
 }
 

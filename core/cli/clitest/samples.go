@@ -38,13 +38,25 @@ func Machines() []wire.Machine {
 			Presence: wire.Absent, LastCheck: At("2026-01-01T03:04:05Z"), LastCheckAgeS: new(200000.0), IntervalS: 30,
 			Lifecycle: wire.MachineLifecycle{State: wire.LifecycleUnknown, Said: new("running"), Since: At("2026-01-01T00:00:00Z")},
 			Readiness: wire.MachineReadiness{State: wire.Blocked, At: At("2026-01-01T03:04:05Z"), Blockers: []wire.Blocker{
-				{Code: "linger_disabled", Severity: wire.SeverityBlock, Detail: "\x1b[2Jthe service ends with the login", Remedy: "loginctl enable-linger", Since: At("2026-01-01T00:00:00Z")},
+				{
+					Code:     "linger_disabled",
+					Severity: wire.SeverityBlock,
+					Detail:   "\x1b[2Jthe service ends with the login",
+					Remedy:   "loginctl enable-linger",
+					Since:    At("2026-01-01T00:00:00Z"),
+				},
 				{Code: "disk_low", Severity: wire.SeverityBlock, Detail: "1 % is free", Remedy: "", Since: At("2026-01-01T00:00:00Z")}}},
 			Credential: wire.MachineCredential{Kind: "bearer", Generation: 1, NextPending: true}, CloneSuspected: true,
 			Agent: wire.MachineAgent{Version: "1.3.0\u202e", OS: "linux", Arch: "arm64"}},
-		{ID: IDNew, Owner: "dana", Labels: map[string]string{}, Presence: wire.Never,
-			Lifecycle: wire.MachineLifecycle{State: wire.LifecycleNever}, Readiness: wire.MachineReadiness{State: wire.ReadinessUnknown, Blockers: []wire.Blocker{}},
-			Credential: wire.MachineCredential{Kind: "bearer", Generation: 1}},
+		{
+			ID:         IDNew,
+			Owner:      "dana",
+			Labels:     map[string]string{},
+			Presence:   wire.Never,
+			Lifecycle:  wire.MachineLifecycle{State: wire.LifecycleNever},
+			Readiness:  wire.MachineReadiness{State: wire.ReadinessUnknown, Blockers: []wire.Blocker{}},
+			Credential: wire.MachineCredential{Kind: "bearer", Generation: 1},
+		},
 	}
 }
 
@@ -65,12 +77,32 @@ func AuditChain(n int) []wire.AuditEntry {
 // Persons returns an owner and a locked member.
 func Persons() []wire.Person {
 	return []wire.Person{
-		{Name: "dana", Role: wire.RoleOwner, CreatedAt: *At("2026-01-01T00:00:00Z"), LastLogin: At("2026-01-02T03:00:05Z"), Sessions: 1, Tokens: []string{},
-			Keys: []wire.PersonKey{{Fingerprint: "SHA256:abc", Type: "ssh-ed25519", AddedAt: *At("2026-01-01T00:00:00Z"), LastUsed: At("2026-01-02T03:00:05Z")}}},
-		{Name: "mo", Role: wire.RoleMember, CreatedAt: *At("2026-01-01T00:00:00Z"), Locked: true, LockedAt: At("2026-01-02T03:00:00Z"), LockedBy: "person:dana", Tokens: []string{"ci"},
+		{
+			Name:      "dana",
+			Role:      wire.RoleOwner,
+			CreatedAt: *At("2026-01-01T00:00:00Z"),
+			LastLogin: At("2026-01-02T03:00:05Z"),
+			Sessions:  1,
+			Tokens:    []string{},
+			Keys: []wire.PersonKey{{
+				Fingerprint: "SHA256:abc",
+				Type:        "ssh-ed25519",
+				AddedAt:     *At("2026-01-01T00:00:00Z"),
+				LastUsed:    At("2026-01-02T03:00:05Z"),
+			}},
+		},
+		{
+			Name:      "mo",
+			Role:      wire.RoleMember,
+			CreatedAt: *At("2026-01-01T00:00:00Z"),
+			Locked:    true,
+			LockedAt:  At("2026-01-02T03:00:00Z"),
+			LockedBy:  "person:dana",
+			Tokens:    []string{"ci"},
 			Keys: []wire.PersonKey{
 				{Fingerprint: "SHA256:def", Type: "sk-ssh-ed25519@openssh.com", AddedAt: *At("2026-01-01T00:00:00Z"), LastUsed: At("2026-01-01T03:00:05Z")},
-				{Fingerprint: "SHA256:ghi", Type: "ssh-rsa\x1b[31m", AddedAt: *At("2026-01-02T00:00:00Z")}}},
+				{Fingerprint: "SHA256:ghi", Type: "ssh-rsa\x1b[31m", AddedAt: *At("2026-01-02T00:00:00Z")}},
+		},
 	}
 }
 
@@ -78,5 +110,12 @@ func Persons() []wire.Person {
 func Tokens() []wire.Token {
 	return []wire.Token{
 		{Name: "ci", Owner: "dana", Scopes: []string{"read", "rotate"}, CreatedAt: *At("2026-01-01T00:00:00Z"), ExpiresAt: *At("2026-04-01T00:00:00Z")},
-		{Name: "old", Owner: "dana", Scopes: []string{"read"}, CreatedAt: *At("2025-01-01T00:00:00Z"), ExpiresAt: *At("2025-04-01T00:00:00Z"), LastUsed: At("2025-03-31T00:00:00Z")}}
+		{
+			Name:      "old",
+			Owner:     "dana",
+			Scopes:    []string{"read"},
+			CreatedAt: *At("2025-01-01T00:00:00Z"),
+			ExpiresAt: *At("2025-04-01T00:00:00Z"),
+			LastUsed:  At("2025-03-31T00:00:00Z"),
+		}}
 }

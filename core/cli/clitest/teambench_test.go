@@ -41,7 +41,10 @@ func BenchmarkTeamInDepot(b *testing.B) {
 		for b.Loop() {
 			for range 25 {
 				start := time.Now()
-				remote := depot.BuiltIn{Client: depot.NewClient(v.Settings.Depot.URL, v.Settings.Depot.Pin, depot.Route{}), Pass: orPanic(dirs.TeamPass(v.List.Team, nil))}
+				remote := depot.BuiltIn{
+					Client: depot.NewClient(v.Settings.Depot.URL, v.Settings.Depot.Pin, depot.Route{}),
+					Pass:   orPanic(dirs.TeamPass(v.List.Team, nil)),
+				}
 				mirror := teamdir.Mirror{Dir: v.Dir, Ledger: filepath.Join(state, localstate.TeamLedgerFile), Outbox: outbox, Remote: remote}
 				if !orPanic(mirror.IsCurrent(b.Context(), v)) {
 					b.Fatal("the directory is not current")
@@ -83,7 +86,10 @@ func growTeam(w teamdir.Writer) {
 		list := teamlist.List{Key: head.Key, Carrier: head.Carrier, DirectoryKey: head.DirectoryKey, Roster: head.Clone()}
 		if len(list.Members) < 30 {
 			public := ed25519.NewKeyFromSeed(fmt.Appendf(nil, "%32d", head.Number)).Public()
-			list.Members = append(list.Members, teamlist.Member{Name: fmt.Sprint("p", head.Number), Keys: []string{signerfile.Of(orPanic(ssh.NewPublicKey(public))).Key}})
+			list.Members = append(list.Members, teamlist.Member{
+				Name: fmt.Sprint("p", head.Number),
+				Keys: []string{signerfile.Of(orPanic(ssh.NewPublicKey(public))).Key},
+			})
 		}
 		head = orPanic(teamlist.SignList(list, w.Key, head))
 		files = append(files, head.File)

@@ -69,7 +69,12 @@ func hasMachines(c *command.Call) bool {
 }
 
 // wordsAtPlane asks the plane for the names or labels that start with prefix.
-func wordsAtPlane(ctx context.Context, c *factory.Call, ask func(*planeclient.Client, context.Context, string) (wire.Words, error), prefix string) ([]string, error) {
+func wordsAtPlane(
+	ctx context.Context,
+	c *factory.Call,
+	ask func(*planeclient.Client, context.Context, string) (wire.Words, error),
+	prefix string,
+) ([]string, error) {
 	_, client, err := c.Factory.ConnectUnasked()
 	if err != nil {
 		return nil, err

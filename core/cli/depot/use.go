@@ -83,7 +83,8 @@ func (opts *useOptions) bucket(name string, getenv func(string) string) (place d
 	}
 	if place.URL, err = depot.ParseURL(cmp.Or(opts.endpoint, s3.Endpoint(getenv), "https://s3.amazonaws.com")); err != nil {
 		if opts.endpoint == "" {
-			return place, fault.Usagef("cannot use the endpoint from AWS_ENDPOINT_URL or the AWS profile: %w", err).WithHint("specify another endpoint with --endpoint")
+			return place, fault.Usagef("cannot use the endpoint from AWS_ENDPOINT_URL or the AWS profile: %w", err).
+				WithHint("specify another endpoint with --endpoint")
 		}
 		return place, fault.Usagef("cannot use --endpoint: %w", err)
 	}

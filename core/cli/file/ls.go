@@ -109,7 +109,8 @@ func (l *listing) add(entry wire.FileInfo) error {
 	l.unprinted = append(l.unprinted, entry)
 	l.unprintedBytes += memoryOf(entry)
 	if len(l.unprinted) > listAtMost || l.unprintedBytes > listBytes {
-		return fault.New(fault.Failure, wire.CodeTooLarge, "the directory has more than %d entries, or its listing is too large", listAtMost).WithHint("use --jsonl")
+		return fault.New(fault.Failure, wire.CodeTooLarge, "the directory has more than %d entries, or its listing is too large", listAtMost).
+			WithHint("use --jsonl")
 	}
 	if l.call.JSON || (len(l.unprinted) < sortAtMost && l.unprintedBytes < sortBytes) {
 		return nil

@@ -100,7 +100,8 @@ func TestImportOfOldExportKeepsWorkingLink(t *testing.T) {
 		t.Fatal(err)
 	}
 	_, errOut, exit := p.Run("host", "import", file)
-	if links, _ := p.State().Links().All(); exit != 0 || len(links) != 1 || links[0].Machine != clitest.IDWeb || !strings.Contains(errOut, "is already linked to machine") {
+	if links, _ := p.State().Links().All(); exit != 0 || len(links) != 1 ||
+		links[0].Machine != clitest.IDWeb || !strings.Contains(errOut, "is already linked to machine") {
 		t.Errorf("host import: got exit %v, stderr %q, links %v; want exit 0, the working link kept and a notice about it", exit, errOut, links)
 	}
 }

@@ -48,7 +48,8 @@ func runLs(_ context.Context, c *factory.Call) error {
 	}
 	for _, l := range links {
 		if l.Last == "host_key_changed" {
-			c.Notef("hint: the host key of %s changed; to see and pin the new key:\n      fleet trust %s", l.Name, command.Quote(append([]string{l.Host}, l.SSHArgs...)...))
+			c.Notef("hint: the host key of %s changed; to see and pin the new key:\n      fleet trust %s",
+				l.Name, command.Quote(append([]string{l.Host}, l.SSHArgs...)...))
 		}
 	}
 	return nil
@@ -68,7 +69,8 @@ func linkGrid(links []localstate.Link, now time.Time) *termtable.Grid {
 		if l.Sudo() {
 			l.Host += " (sudo)"
 		}
-		g.Add(termtable.Cell{Text: l.Name}, termtable.Cell{Text: l.Host}, termtable.Cell{Text: l.Last, Shade: shade}, termtable.Cell{Text: when}, termtable.Cell{Text: l.Machine})
+		g.Add(termtable.Cell{Text: l.Name}, termtable.Cell{Text: l.Host},
+			termtable.Cell{Text: l.Last, Shade: shade}, termtable.Cell{Text: when}, termtable.Cell{Text: l.Machine})
 	}
 	return g
 }

@@ -351,7 +351,8 @@ func addOneTimeKeys(p *localstate.Plane, file *join.Admission) (err error) {
 func loginPublicKey(p *localstate.Plane) (string, error) {
 	key := p.Login().PublicKey()
 	if key == "" {
-		return "", fault.New(fault.NeedPerson, wire.CodeLoginRequired, "your public login key is not stored on this workstation").WithHint("fleet login %s", command.Quote(p.URL()))
+		return "", fault.New(fault.NeedPerson, wire.CodeLoginRequired, "your public login key is not stored on this workstation").
+			WithHint("fleet login %s", command.Quote(p.URL()))
 	}
 	return key, nil
 }

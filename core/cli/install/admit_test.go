@@ -63,7 +63,12 @@ func (p *joinPlane) answer(pattern string, status int, document any) {
 func (p *joinPlane) fleet(exit int, words string, args ...string) {
 	p.t.Helper()
 	var out bytes.Buffer
-	got := cli.Main(append([]string{"fleet"}, args...), command.IO{Stdin: strings.NewReader(""), Stdout: &out, Stderr: &out, Getenv: p.getenv}, installenv.Build{Version: "1"})
+	got := cli.Main(append([]string{"fleet"}, args...), command.IO{
+		Stdin:  strings.NewReader(""),
+		Stdout: &out,
+		Stderr: &out,
+		Getenv: p.getenv,
+	}, installenv.Build{Version: "1"})
 	if got != exit || !strings.Contains(out.String(), words) {
 		p.t.Errorf("%v: want exit %d and %q, got %d: %s", args, exit, words, got, &out)
 	}

@@ -184,7 +184,8 @@ func askToAdmit(ctx context.Context, c *command.Call, code string, report wire.E
 	if err != nil || agreed {
 		return err
 	}
-	return fault.New(fault.Refused, "not_approved", "not approved; the machine is still waiting").WithHint("to refuse it, run: fleet deny %s", wire.ShowCode(code))
+	return fault.New(fault.Refused, "not_approved", "not approved; the machine is still waiting").
+		WithHint("to refuse it, run: fleet deny %s", wire.ShowCode(code))
 }
 
 // parseCode returns the CODE argument in normalized form. A malformed code is rejected locally, so that the
@@ -192,7 +193,8 @@ func askToAdmit(ctx context.Context, c *command.Call, code string, report wire.E
 func parseCode(typed string) (join.Code, error) {
 	code, ok := join.ParseCode(typed)
 	if !ok {
-		return code, fault.Usagef("invalid CODE: a short code has %d letters and digits, such as ABCD-EFGH, and a long code has %d", wire.CodeLength, join.LongCodeLength)
+		return code, fault.Usagef("invalid CODE: a short code has %d letters and digits, such as ABCD-EFGH, and a long code has %d",
+			wire.CodeLength, join.LongCodeLength)
 	}
 	return code, nil
 }

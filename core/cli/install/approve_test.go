@@ -97,7 +97,12 @@ func TestApproveSignsRequiredTouch(t *testing.T) {
 		say(w, 200, wire.ChallengeAnswer{Nonce: "n1", ExpiresAt: wire.Time{Time: time.Now().Add(time.Minute)}})
 	})
 	mux.HandleFunc("POST "+wire.PathEnrollmentLook, func(w http.ResponseWriter, _ *http.Request) {
-		say(w, 200, wire.Enrollment{Schema: wire.SchemaEnrollment, Code: "ABCD-EFGH", Unproven: true, Report: wire.EnrollReport{Host: "box\x1b[2J", Account: "ops"}})
+		say(w, 200, wire.Enrollment{
+			Schema:   wire.SchemaEnrollment,
+			Code:     "ABCD-EFGH",
+			Unproven: true,
+			Report:   wire.EnrollReport{Host: "box\x1b[2J", Account: "ops"},
+		})
 	})
 	mux.HandleFunc("POST "+wire.PathEnrollmentApprove, func(w http.ResponseWriter, r *http.Request) {
 		var req wire.CodeRequest
@@ -117,17 +122,28 @@ func TestApproveSignsRequiredTouch(t *testing.T) {
 	variables := map[string]string{"HOME": dir, "SSH_AUTH_SOCK": dir + "/a"}
 	getenv := func(k string) string { return variables[k] }
 	roots := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: srv.Certificate().Raw})
-	p, err := localstate.DirsOf(getenv).SaveLogin(t.Context(), srv.URL, string(roots), "SHA256:other", wire.LoginAnswer{Token: "fs_x", Person: "dana", Role: wire.RoleOwner, ExpiresAt: wire.Time{Time: time.Now().Add(time.Hour)}})
+	p, err := localstate.DirsOf(getenv).SaveLogin(t.Context(), srv.URL, string(roots), "SHA256:other", wire.LoginAnswer{
+		Token:     "fs_x",
+		Person:    "dana",
+		Role:      wire.RoleOwner,
+		ExpiresAt: wire.Time{Time: time.Now().Add(time.Hour)},
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
 	url = p.URL()
 	run := func(args ...string) (string, string, int) {
 		var out, errOut bytes.Buffer
-		exit := cli.Main(append([]string{"fleet"}, args...), command.IO{Stdin: strings.NewReader(""), Stdout: &out, Stderr: &errOut, Getenv: getenv}, installenv.Build{Version: "1"})
+		exit := cli.Main(append([]string{"fleet"}, args...), command.IO{
+			Stdin:  strings.NewReader(""),
+			Stdout: &out,
+			Stderr: &errOut,
+			Getenv: getenv,
+		}, installenv.Build{Version: "1"})
 		return out.String(), errOut.String(), exit
 	}
-	if _, errOut, exit := run("approve", "abcd efgh"); exit != 2 || !strings.Contains(errOut, "--yes") || !strings.Contains(errOut, "none of which is verified") || strings.Contains(errOut, "\x1b") || touched != nil {
+	if _, errOut, exit := run("approve", "abcd efgh"); exit != 2 || !strings.Contains(errOut, "--yes") ||
+		!strings.Contains(errOut, "none of which is verified") || strings.Contains(errOut, "\x1b") || touched != nil {
 		t.Fatalf("approve: got exit %v, stderr %q; want exit 2, a clean request for --yes and no touch", exit, errOut)
 	}
 	out, errOut, exit := run("approve", "abcd-efgh", "--yes")

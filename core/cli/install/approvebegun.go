@@ -53,8 +53,10 @@ func (a *approval) checkNotAdmitted(ctx context.Context, b *localstate.Approval)
 	if err != nil || !slices.ContainsFunc(list.Machines, isCopy) {
 		return err
 	}
-	return fault.New(fault.Refused, wire.CodeConflict, "an interrupted approval already admitted this machine as %s (%s); finish it by rerunning it with the same arguments",
-		newcomer{name: b.Name, old: b.Replaces}.describe(), phrase.Pairs(b.Labels)).WithHint("you can then change the name and labels with fleet rename and fleet label")
+	return fault.New(fault.Refused, wire.CodeConflict,
+		"an interrupted approval already admitted this machine as %s (%s); finish it by rerunning it with the same arguments",
+		newcomer{name: b.Name, old: b.Replaces}.describe(), phrase.Pairs(b.Labels)).
+		WithHint("you can then change the name and labels with fleet rename and fleet label")
 }
 
 // isStuck reports whether err means that this machine's interrupted approval cannot be resumed. The other machines

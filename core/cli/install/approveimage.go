@@ -115,7 +115,8 @@ func (a *approval) chooseByCode(ctx context.Context, waiting waitingCopies) erro
 	code := requestCode(a.code)
 	i := slices.IndexFunc(waiting.copies, func(one imageCopy) bool { return one.Code().Short == code })
 	if i < 0 {
-		return fault.New(fault.NotFound, wire.CodeNotFound, "no machine started from an image is waiting for approval with this code").WithHint("fleet approve --waiting")
+		return fault.New(fault.NotFound, wire.CodeNotFound, "no machine started from an image is waiting for approval with this code").
+			WithHint("fleet approve --waiting")
 	}
 	one := waiting.copies[i]
 	name := cmp.Or(a.identity.name, one.Serial)
@@ -281,7 +282,13 @@ func (a *approval) admit(ctx context.Context, one choice) (string, error) {
 	}
 	p := a.plane.Plane
 	code := one.Code().Short
-	if err := p.Admissions().BeginApproval(code, localstate.Approval{Name: one.name, Request: one.sealed, Labels: one.labels, Replaces: one.old, Moved: one.moved}); err != nil {
+	if err := p.Admissions().BeginApproval(code, localstate.Approval{
+		Name:     one.name,
+		Request:  one.sealed,
+		Labels:   one.labels,
+		Replaces: one.old,
+		Moved:    one.moved,
+	}); err != nil {
 		return "", err
 	}
 	patient, cancel := context.WithCancel(context.WithoutCancel(ctx))
@@ -406,7 +413,8 @@ func (a *approval) leftOver() error {
 		return fault.New(fault.Refused, "held", "%s held", phrase.Count(len(a.doc.Blocked), "request is", "requests are")).
 			WithHint("%s", cmp.Or(strings.Join(a.found.nextSteps(a.doc.Blocked), "\n"), "flash these machines with a current image"))
 	case len(a.doc.Admitted) == 0 && len(a.doc.Absent) > 0:
-		return fault.New(fault.NotYet, "not_waiting", "none of the machines in the file is waiting for approval").WithHint("power on the machines, then run the command again")
+		return fault.New(fault.NotYet, "not_waiting", "none of the machines in the file is waiting for approval").
+			WithHint("power on the machines, then run the command again")
 	}
 	return nil
 }

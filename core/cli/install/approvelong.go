@@ -28,7 +28,8 @@ func openExchange(p *localstate.Plane, code join.Code, waits wire.Enrollment) (x
 	}
 	x.audienceKey, err = code.OpenAudienceKey(waits.SealedAudienceKey)
 	if err != nil {
-		return x, fault.New(fault.Refused, "code_mismatch", "the characters after %s do not match the machine that is waiting with this code", wire.ShowCode(code.Short)).
+		return x, fault.New(fault.Refused, "code_mismatch",
+			"the characters after %s do not match the machine that is waiting with this code", wire.ShowCode(code.Short)).
 			WithHint("compare the whole code with the machine's screen; if it matches, the plane tampered with the request")
 	}
 	key, err := loginPublicKey(p)
@@ -61,7 +62,8 @@ func withBegunApproval(p *localstate.Plane, code join.Code, err error) error {
 	if begun.AudienceKey == "" || fault.Of(err).Exit != fault.NotFound {
 		return err
 	}
-	return fault.Of(err).WithHint("an approval of this code was interrupted; if fleet ls shows the machine, run: %s", command.Quote("fleet", "host", "audience", begun.Name, begun.AudienceKey))
+	return fault.Of(err).WithHint("an approval of this code was interrupted; if fleet ls shows the machine, run: %s",
+		command.Quote("fleet", "host", "audience", begun.Name, begun.AudienceKey))
 }
 
 // keepAudienceKey stores the approved machine's encryption key, or prints the command that does so. "name" is the name that

@@ -75,7 +75,8 @@ func (b *byCode) Admit(ctx context.Context, r wire.AdmitRequest) (wire.AdmitAnsw
 		Notice: func(format string, args ...any) { b.pause(); b.call.Notef(format, args...) }})
 	if errors.Is(err, planeclient.ErrNoApprovals) {
 		return wire.AdmitAnswer{}, fault.New(fault.NeedPerson, wire.CodeLoginRequired, "the plane accepts approval requests only with a gate token").
-			WithHint("log in with fleet login %s, or copy an artifact to the machine and run agentd enroll --gate-token-file FILE there", command.Quote(b.client.URL()))
+			WithHint("log in with fleet login %s, or copy an artifact to the machine and run agentd enroll --gate-token-file FILE there",
+				command.Quote(b.client.URL()))
 	}
 	if err != nil {
 		return wire.AdmitAnswer{}, err

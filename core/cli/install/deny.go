@@ -24,7 +24,8 @@ func denyCommand(b installenv.Build) *command.Command {
 
 func runDeny(ctx context.Context, e *installenv.Env, c *factory.Call) error {
 	if requestCode(c.Arg(0)) != "" {
-		return fault.Usagef("cannot deny a machine started from an image: it would request approval again").WithHint("leave it waiting, or run: fleet image retire IMAGE")
+		return fault.Usagef("cannot deny a machine started from an image: it would request approval again").
+			WithHint("leave it waiting, or run: fleet image retire IMAGE")
 	}
 	code, err := parseCode(c.Arg(0))
 	if err != nil {

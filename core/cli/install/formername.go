@@ -18,7 +18,9 @@ import (
 //
 // A network address can pass to a different device, so the user must either have typed the old machine's ID or confirm
 // at a prompt.
-func (opts *installOptions) takeFormerName(ctx context.Context, e *installenv.Env, p *localstate.Plane, client *planeclient.Client, o install.Options) (string, error) {
+func (opts *installOptions) takeFormerName(
+	ctx context.Context, e *installenv.Env, p *localstate.Plane, client *planeclient.Client, o install.Options,
+) (string, error) {
 	typedID := wire.IsMachineID(opts.host)
 	if !typedID && (!o.Replace || o.TypedName() != "") {
 		return "", nil
@@ -34,7 +36,8 @@ func (opts *installOptions) takeFormerName(ctx context.Context, e *installenv.En
 		e.Call.Notef("fleet: machine %s used to be at this address; to reuse its name for the new machine, pass --name %[1]s", old.Name)
 		return "", nil
 	}
-	agreed, err := prompt(ctx, "The machine "+old.Name+" used to be at this address and is no longer running.", "Is this the same server? If so, it keeps the name "+old.Name)
+	agreed, err := prompt(ctx, "The machine "+old.Name+" used to be at this address and is no longer running.",
+		"Is this the same server? If so, it keeps the name "+old.Name)
 	if !agreed {
 		return "", err
 	}

@@ -52,7 +52,8 @@ func TestParseHosts(t *testing.T) {
 // FuzzHosts checks that accepted lines have different destinations, and valid names and labels. A
 // line must not change the options of other lines.
 func FuzzHosts(f *testing.F) {
-	for _, s := range []string{"box", "a\nb name=x label.k=v\n", "a fingerprint=" + aFingerprint, "ssh://dana@x:22 label.=", "-oProxyCommand=x", "a\x00b", "a\xff name=\xff", "a label.k=v label.k=w"} {
+	for _, s := range []string{"box", "a\nb name=x label.k=v\n", "a fingerprint=" + aFingerprint,
+		"ssh://dana@x:22 label.=", "-oProxyCommand=x", "a\x00b", "a\xff name=\xff", "a label.k=v label.k=w"} {
 		f.Add(s)
 	}
 	f.Fuzz(func(t *testing.T, text string) {

@@ -54,14 +54,20 @@ func TestHostsFileTakesRanges(t *testing.T) {
 func TestHostsFileAsSpreadsheetsSaveIt(t *testing.T) {
 	const table = "Name,Host,User,Port,label.env,Notes\nweb-1,10.0.0.5,ops,2222,prod,\"first, and\nsecond\"\n,,,,,\ndb,::1,,22,,\n"
 	const want = "ops@10.0.0.5:2222 web-1 env=prod\n[::1]:22 db\nignoring column \"Notes\"; to use it as a label, name it label.KEY\n"
-	for _, text := range []string{table, strings.ReplaceAll(table, ",", ";"), strings.ReplaceAll(table, ",", "\t"), "sep=;\n" + strings.ReplaceAll(table, ",", ";")} {
+	for _, text := range []string{
+		table,
+		strings.ReplaceAll(table, ",", ";"),
+		strings.ReplaceAll(table, ",", "\t"),
+		"sep=;\n" + strings.ReplaceAll(table, ",", ";"),
+	} {
 		for name, content := range saved.Forms(text) {
 			if got := hostsIn(t, "hosts.txt", []byte(content)); got != want {
 				t.Errorf("%s: got %q", name, got)
 			}
 		}
 	}
-	if got := hostsIn(t, "hosts.csv", []byte("host,name\n,web\na,b,c\n")); !strings.Contains(got, "line 2 of the hosts file: the host is missing") || !strings.Contains(got, "line 3") {
+	if got := hostsIn(t, "hosts.csv", []byte("host,name\n,web\na,b,c\n")); !strings.Contains(got,
+		"line 2 of the hosts file: the host is missing") || !strings.Contains(got, "line 3") {
 		t.Errorf("got %q", got)
 	}
 }

@@ -33,7 +33,8 @@ import (
 // isInventory reports whether a text has a line that only an inventory has: a section, a variable of Ansible, or YAML.
 // Every such line is a mistake in fleet's own format.
 func isInventory(text []byte) bool {
-	return regexp.MustCompile(`(?m)^\s*(\[[A-Za-z_][\w.-]*(:vars|:children)?\]\s*([#;].*)?$|[^#\n]*\sansible_\w+=|---\s*$|(hosts|children|plugin):)`).Match(text)
+	return regexp.MustCompile(`(?m)^\s*(\[[A-Za-z_][\w.-]*(:vars|:children)?\]\s*([#;].*)?$|[^#\n]*\sansible_\w+=|---\s*$|(hosts|children|plugin):)`).
+		Match(text)
 }
 
 // isStaticJSON reports whether a text is a YAML inventory in JSON syntax. Its hosts and children are objects, whereas
@@ -192,7 +193,8 @@ var trailingComment = sync.OnceValue(func() *regexp.Regexp { return regexp.MustC
 
 // usedVariables are the variables that fleet reads. It names the others, without their values.
 var usedVariables = []string{"ansible_connection", "ansible_host", "ansible_ssh_host", "ansible_user", "ansible_ssh_user", "ansible_port", "ansible_ssh_port",
-	"ansible_private_key_file", "ansible_ssh_private_key_file", "ansible_ssh_args", "ansible_ssh_common_args", "ansible_ssh_extra_args", "ansible_group_priority"}
+	"ansible_private_key_file", "ansible_ssh_private_key_file", "ansible_ssh_args",
+	"ansible_ssh_common_args", "ansible_ssh_extra_args", "ansible_group_priority"}
 
 // becomeVariables are used only with --sudo, so that an inventory alone cannot make fleet install as root.
 var becomeVariables = []string{"ansible_become", "ansible_become_user", "ansible_become_method"}
@@ -287,7 +289,8 @@ func parseInventory(c *command.Call, base install.Options, text []byte, defaults
 		c.Notef("skipped hosts that Ansible does not reach over SSH: %s", nameset.Text(skipped, 20))
 	}
 	if len(withOptions) > 0 {
-		c.Notef("ignoring the inventory's ssh arguments, except for a jump host's address and account; pass them with -o, or set them in your SSH configuration: %s", nameset.Text(withOptions, 20))
+		c.Notef("ignoring the inventory's ssh arguments, except for a jump host's address and account; pass them with -o, or set them in your SSH configuration: %s",
+			nameset.Text(withOptions, 20))
 	}
 	if len(dropped) > 0 {
 		c.Notef("ignoring these inventory variables: %s", nameset.Text(slices.Sorted(maps.Keys(dropped)), 20))

@@ -75,7 +75,8 @@ func noteOddLabel(column string, notef func(string, ...any)) {
 	}
 	naming.WarnOfUnknownLabel(key, notef)
 	if key != strings.ToLower(key) {
-		notef("warning: the label %s contains capital letters, so -l %[2]s=… will not match it; to fix that, name the column label.%[2]s", key, strings.ToLower(key))
+		notef("warning: the label %s contains capital letters, so -l %[2]s=… will not match it; to fix that, name the column label.%[2]s",
+			key, strings.ToLower(key))
 	}
 }
 

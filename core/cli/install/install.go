@@ -91,9 +91,11 @@ fleet help hosts explains --hosts, --sudo, --signers, --proxy and --listen.`,
 				command.String(&opts.serviceManager, "service-manager", "auto", "service manager plugin `NAME`"),
 				command.String(&opts.signersFile, "signers", "", "`FILE` with the public keys whose signatures the machine accepts"),
 				command.String(&opts.signKey, "sign-key", "", "sign an agent with plugins with the key in `FILE` (default: your login key)"),
-				command.String(&opts.listen, "listen", "", "also serve the agent's API at the loopback address `ADDR`, such as 127.0.0.1:7750; use off to disable it"),
+				command.String(&opts.listen, "listen", "",
+					"also serve the agent's API at the loopback address `ADDR`, such as 127.0.0.1:7750; use off to disable it"),
 				command.String(&opts.relays, "meetings", "", "turn relayed connections through the depot `on|off` (default: unchanged; on for a new install)"),
-				command.Bool(&opts.replace, "replace", "move the machine from another plane to this one; after a reinstall, delete the old machine with the same name"),
+				command.Bool(&opts.replace, "replace",
+					"move the machine from another plane to this one; after a reinstall, delete the old machine with the same name"),
 				command.Bool(&opts.yes, "yes", "do not prompt; replace a machine only with --replace; allow sending your sudo password to the hosts"),
 			},
 			opts.catchUp.Flags().For("releases"), opts.hostsFlags().For("many hosts")),
@@ -109,7 +111,8 @@ func (opts *installOptions) hostsFlags() command.Flags {
 // paceFlags returns the flags that need --hosts.
 func (opts *installOptions) paceFlags() command.Flags {
 	return command.Flags{
-		command.NumberOrPercent(&opts.pace.ParallelShare, "parallel", fanout.DefaultParallel, "with several hosts, install on `N` hosts at a time, or on N% of them"),
+		command.NumberOrPercent(&opts.pace.ParallelShare, "parallel", fanout.DefaultParallel,
+			"with several hosts, install on `N` hosts at a time, or on N% of them"),
 		command.Int(&opts.pace.MaxFailed, "max-failed", 0, "with several hosts, start no more installs after `N` failures; 0 means no limit"),
 		command.Bool(&opts.pace.DryRun, "dry-run", "with several hosts, only list the hosts, and the names, labels and versions that would change"),
 	}

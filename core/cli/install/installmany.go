@@ -180,7 +180,10 @@ func (r hostsRun) preview(ctx context.Context, at *fanout.One, o install.Options
 		}
 		noteLeftGroups(at, m, o)
 		changes = append(changes, r.agentChanges(at, m.Agent)...)
-		return fanout.Outcome{Changes: changes, Words: "already installed as " + m.Name + "; would repeat the install" + changeWords(" and change ", changes) + keptWords(m, o)}, nil
+		return fanout.Outcome{
+			Changes: changes,
+			Words:   "already installed as " + m.Name + "; would repeat the install" + changeWords(" and change ", changes) + keptWords(m, o),
+		}, nil
 	}
 	changes := slices.Concat(differences(wire.Machine{}, o))
 	r.noteNamesakes(ctx, at, o.Name)

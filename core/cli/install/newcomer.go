@@ -56,10 +56,12 @@ func newcomerFor(ctx context.Context, plane keyring.Admitter, name string, label
 	case !replace && len(taken) == 0:
 		return newcomer{name: name, labels: labels}, cmp.Or(checkNaming(name, labels), plane.Plane.Entries().CheckNameIsFree("", name))
 	case !replace && taken[0].Admission != nil && taken[0].Admission.Expired:
-		return newcomer{}, fault.New(fault.Refused, localstate.CodeNameTaken, "%s", taken[0]).WithHint("its admission has expired; add --replace, which keeps its labels")
+		return newcomer{}, fault.New(fault.Refused, localstate.CodeNameTaken, "%s", taken[0]).
+			WithHint("its admission has expired; add --replace, which keeps its labels")
 	case !replace && taken[0].Admission != nil:
 		return newcomer{}, fault.New(fault.Refused, localstate.CodeNameTaken, "%s", taken[0]).
-			WithHint("its admission is unused; if the file is lost, add --replace to keep its labels, or revoke it and start over: fleet delete %s", command.Quote(taken[0].ID))
+			WithHint("its admission is unused; if the file is lost, add --replace to keep its labels, or revoke it and start over: fleet delete %s",
+				command.Quote(taken[0].ID))
 	case !replace:
 		return newcomer{}, fault.New(fault.Refused, localstate.CodeNameTaken, "%s", taken[0]).WithHint("choose another name, or use --replace for new hardware")
 	case len(taken) > 1:
@@ -68,7 +70,8 @@ func newcomerFor(ctx context.Context, plane keyring.Admitter, name string, label
 		if _, err := plane.Whoami(ctx); err != nil { // Namesakes hides a failure
 			return newcomer{}, err
 		}
-		return newcomer{}, fault.New(fault.NotFound, wire.CodeNotFound, "cannot replace %s: no machine has that name", name).WithHint("fleet ls lists the machines")
+		return newcomer{}, fault.New(fault.NotFound, wire.CodeNotFound, "cannot replace %s: no machine has that name", name).
+			WithHint("fleet ls lists the machines")
 	case taken[0].Admission != nil && len(setAside(ctx, plane, name)) > 0: // the labels are still with the machine before it
 		return newcomer{}, fault.New(fault.Refused, localstate.CodeNameTaken, "an interrupted replacement left an unused admission named %s", name).
 			WithHint("revoke it, then run this command again: fleet delete %s", command.Quote(taken[0].ID))
@@ -112,7 +115,8 @@ func inheritedLabels(p *localstate.Plane, old wire.Machine, name string, notef f
 	}
 	// A restored plane can lack the name that an earlier replacement has given the machine.
 	if !wire.IsMachineID(old.ID) || !slices.Contains([]string{"", old.Name, name, asideName(name, old.ID)}, known.Name) {
-		return nil, fault.New(fault.Refused, "renamed", "the machine %q is named %s at the plane, but this workstation knows it as %q", old.ID, old.Name, known.Name).
+		return nil, fault.New(fault.Refused, "renamed",
+			"the machine %q is named %s at the plane, but this workstation knows it as %q", old.ID, old.Name, known.Name).
 			WithHint("if a colleague renamed it, pull the team's directory")
 	}
 	labels := map[string]string{}
@@ -240,7 +244,8 @@ func sendListAndReleases(ctx context.Context, plane keyring.Admitter, catchUp *r
 		catchUp.Add(m.ID)
 	}
 	if err := teamcli.SyncApproved(ctx, factory.CallOf(plane.Call), plane.Plane, machines); err != nil {
-		plane.Call.Notef("%s; a machine may have only the member list from its bundle; once it is reachable, run: fleet team sync %s", fault.Of(err).Msg, strings.Join(ids, " "))
+		plane.Call.Notef("%s; a machine may have only the member list from its bundle; once it is reachable, run: fleet team sync %s",
+			fault.Of(err).Msg, strings.Join(ids, " "))
 	}
 	catchUp.Leave(ctx, factory.CallOf(plane.Call), reach.OverLinks())
 }

@@ -71,7 +71,8 @@ func (r replacer) settle(ctx context.Context, m wire.Machine, o install.Options,
 		} else if replace && !o.Replace {
 			notef("%s", old.String())
 			if o.Host != "" {
-				notef("%s", remedy.Remove("to delete it, and give the new machine its name and labels", "install", m.ID, "--name", m.Name, "--replace").Sentence())
+				notef("%s", remedy.Remove("to delete it, and give the new machine its name and labels",
+					"install", m.ID, "--name", m.Name, "--replace").Sentence())
 			}
 			notef("%s", remedy.Remove("to delete it with its labels", "delete", old.ID).Sentence())
 			continue

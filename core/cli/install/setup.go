@@ -141,7 +141,14 @@ func (opts *setupOptions) setUp(ctx context.Context, e *installenv.Env, c *facto
 	if err := s.prepareServer(ctx, e, request); err != nil {
 		return err
 	}
-	result := setupDoc{Schema: schemaSetup, URL: s.record.URL, DepotURL: s.record.DepotURL, KeysDir: s.record.KeysDir, UpgradedTo: s.upgradedTo, Backup: s.backup}
+	result := setupDoc{
+		Schema:     schemaSetup,
+		URL:        s.record.URL,
+		DepotURL:   s.record.DepotURL,
+		KeysDir:    s.record.KeysDir,
+		UpgradedTo: s.upgradedTo,
+		Backup:     s.backup,
+	}
 	if !s.record.LoggedIn { // the server was only upgraded, and its keys are elsewhere
 		return c.Show(result, nil, nil)
 	}

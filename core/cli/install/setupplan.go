@@ -118,7 +118,8 @@ func (s *setup) warnOfTemporaryKey() {
 		return
 	}
 
-	s.call.Notef("fleet: warning: your team's only key would be one that exists only in the ssh-agent, with a certificate that expires at %s", printable.Time(expiry))
+	s.call.Notef("fleet: warning: your team's only key would be one that exists only in the ssh-agent, with a certificate that expires at %s",
+		printable.Time(expiry))
 	s.call.Notef("If your next certificate comes with a new key, you lose access. Choose a permanent key with --key FILE, or after setup with: fleet team replace-key FILE")
 }
 
@@ -159,8 +160,10 @@ func (s *setup) checkReachable(ctx context.Context) error {
 		}
 	}
 	blocked = slices.Compact(blocked)
-	return fault.New(fault.Unreachable, "unreachable", "the server is running, but this workstation cannot reach its TCP port %s: %w", strings.Join(blocked, " and port "), failure).
-		WithHint("allow this traffic in the host's and the provider's firewalls, or correct --url; then run this command again%s", firewallCommand(s.found.Firewall, blocked))
+	return fault.New(fault.Unreachable, "unreachable",
+		"the server is running, but this workstation cannot reach its TCP port %s: %w", strings.Join(blocked, " and port "), failure).
+		WithHint("allow this traffic in the host's and the provider's firewalls, or correct --url; then run this command again%s",
+			firewallCommand(s.found.Firewall, blocked))
 }
 
 func tryPort(ctx context.Context, url string) error {
@@ -179,7 +182,8 @@ func firewallCommand(firewall string, ports []string) string {
 	case "ufw":
 		return fmt.Sprintf("\non the host: sudo ufw allow %s/tcp", strings.Join(ports, ","))
 	case "firewalld":
-		return fmt.Sprintf("\non the host: sudo firewall-cmd --permanent --add-port=%s/tcp && sudo firewall-cmd --reload", strings.Join(ports, "/tcp --add-port="))
+		return fmt.Sprintf("\non the host: sudo firewall-cmd --permanent --add-port=%s/tcp && sudo firewall-cmd --reload",
+			strings.Join(ports, "/tcp --add-port="))
 	}
 	return ""
 }

@@ -88,7 +88,8 @@ func predecessor(o install.Options, user string, links []localstate.Link) (*loca
 	case old >= 0 && o.Replace:
 		return &personal[old], nil
 	case old >= 0:
-		return nil, fault.New(fault.Refused, wire.CodeConflict, "host %s is already installed as machine %s under account %s", o.Host, personal[old].Name, personal[old].Account).
+		return nil, fault.New(fault.Refused, wire.CodeConflict,
+			"host %s is already installed as machine %s under account %s", o.Host, personal[old].Name, personal[old].Account).
 			WithHint("add --replace to move it to root, or choose another name for the root agent")
 	case o.Replace && root < 0 && len(personal) > 0:
 		return nil, fault.New(fault.Refused, wire.CodeConflict, "cannot determine which machine at %s to move to root", o.Host).

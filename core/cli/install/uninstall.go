@@ -134,7 +134,8 @@ func (opts *uninstallOptions) uninstallHost(ctx context.Context, e *installenv.E
 	// These are the flags that select and pace machines, without --yes and --ignore-missing.
 	forMachines := slices.DeleteFunc(fanout.Spec{}.Flags(), func(f command.Flag) bool { return command.Flags{f}.Has("ignore-missing") })
 	if len(c.Args) != 1 || c.FirstGiven(forMachines) != "" || opts.orOrder.HasCanaries() {
-		return fault.Usagef("uninstalling by SSH destination takes a single HOST, and cannot be combined with a selector, --canary, --parallel, --max-failed or --dry-run")
+		return fault.Usagef(
+			"uninstalling by SSH destination takes a single HOST, and cannot be combined with a selector, --canary, --parallel, --max-failed or --dry-run")
 	}
 	o := install.Options{Host: strings.TrimSpace(c.Arg(0)), SSH: opts.destination.Ssh.Absolute(), Scope: opts.scope, OnlyID: opts.onlyID, Sudo: opts.sudo}
 	var err error

@@ -55,7 +55,8 @@ func TestDeleteManyPrintsResultsAndSummary(t *testing.T) {
 		}
 	}
 	var sum wire.Summary
-	if err := json.Unmarshal([]byte(lines[len(lines)-1]), &sum); err != nil || sum != (wire.Summary{Schema: wire.SchemaSummary, OK: 2, Failed: 1}) || ok != 2 || failed != 1 {
+	if err := json.Unmarshal([]byte(lines[len(lines)-1]), &sum); err != nil ||
+		sum != (wire.Summary{Schema: wire.SchemaSummary, OK: 2, Failed: 1}) || ok != 2 || failed != 1 {
 		t.Errorf("summary: got sum %+v, %d, failed %d, error %v; want 2 deleted and 1 failed", sum, ok, failed, err)
 	}
 	if len(p.Machines) != 1 {

@@ -36,10 +36,11 @@ func labelCommand(via reach.Reach) *command.Command {
 		Name:    "label",
 		Args:    "MACHINE…|SELECTOR K=V… K-…",
 		Summary: "set labels with K=V, or remove them with K-",
-		Help:    "With --all or a selector, omit MACHINE.\n\n" + releasecmd.CatchUpHelp + " --dry-run shows which versions would change as a result of the labels.\n\n" + ownLabelsHelp,
-		Flags:   slices.Concat(command.JSONFlags(true), catchUp.Flags(), labelSpec.Flags()),
-		Max:     -1,
-		Run:     factory.Run(func(ctx context.Context, c *factory.Call) error { return runLabel(ctx, c, via, catchUp) }),
+		Help: "With --all or a selector, omit MACHINE.\n\n" + releasecmd.CatchUpHelp +
+			" --dry-run shows which versions would change as a result of the labels.\n\n" + ownLabelsHelp,
+		Flags: slices.Concat(command.JSONFlags(true), catchUp.Flags(), labelSpec.Flags()),
+		Max:   -1,
+		Run:   factory.Run(func(ctx context.Context, c *factory.Call) error { return runLabel(ctx, c, via, catchUp) }),
 	}
 }
 

@@ -90,7 +90,8 @@ func (l *labelling) noteOpenOrders(ctx context.Context, c *command.Call, machine
 		}
 	}
 	if len(claimed) > 0 {
-		c.Notef("fleet: warning: these orders were already claimed, so the label cannot stop them: %s", phrase.Names(slices.Compact(slices.Sorted(slices.Values(claimed)))))
+		c.Notef("fleet: warning: these orders were already claimed, so the label cannot stop them: %s",
+			phrase.Names(slices.Compact(slices.Sorted(slices.Values(claimed)))))
 	}
 	if len(held) > 0 {
 		c.Notef("fleet: the plane holds these orders until you run fleet release sync: %s", phrase.Names(held))

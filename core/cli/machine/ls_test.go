@@ -33,7 +33,8 @@ func TestLongListIsSortedThroughFile(t *testing.T) {
 		return nil
 	})
 	if files, _ := os.ReadDir(s.dir); err != nil || count != n || s.written == 0 || len(files) > 0 {
-		t.Errorf("each: got error %v, count %v, s.written %v, files %v; want every machine, sorted through a file that is then removed", err, count, s.written, files)
+		t.Errorf("each: got error %v, count %v, s.written %v, files %v; want every machine, sorted through a file that is then removed",
+			err, count, s.written, files)
 	}
 }
 

@@ -182,7 +182,8 @@ func shareName(machines []wire.Machine) bool {
 func (l listLayout) wideColumns(m wire.Machine) []string {
 	out := make([]string, 6)
 	if c := m.Capacity; c != nil {
-		out = []string{strconv.Itoa(c.CPUs), fmt.Sprintf("%.1f", c.Load), printable.Size(c.MemoryBytes), printable.Size(c.DiskBytes), strconv.Itoa(c.Sessions), strconv.Itoa(c.Orders)}
+		out = []string{strconv.Itoa(c.CPUs), fmt.Sprintf("%.1f", c.Load), printable.Size(c.MemoryBytes),
+			printable.Size(c.DiskBytes), strconv.Itoa(c.Sessions), strconv.Itoa(c.Orders)}
 	}
 	link := l.link(m.ID)
 	out = append(out, m.Agent.Version, link.Account, link.Host, phrase.Pairs(m.Labels))

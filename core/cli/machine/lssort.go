@@ -84,7 +84,8 @@ func (s *listSorter) add(m *wire.Machine) error {
 		return nil
 	}
 	if err := s.spill(); err != nil {
-		return fault.New(fault.Failure, fault.CodeFailure, "cannot sort the list: %w", err).WithHint("set TMPDIR to a directory with free space, or select fewer machines")
+		return fault.New(fault.Failure, fault.CodeFailure, "cannot sort the list: %w", err).
+			WithHint("set TMPDIR to a directory with free space, or select fewer machines")
 	}
 	return nil
 }

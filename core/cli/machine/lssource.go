@@ -74,7 +74,8 @@ func (n *namedMachines) all(ctx context.Context) (list wire.Machines, err error)
 		case err == nil && len(found.Machines) == 0:
 			err = lookup.NoMachine(name, found.Similar)
 		case found.More > 0:
-			err = fault.New(fault.Usage, "ambiguous", "%q matches %d machines (limit %d per argument)", name, len(found.Machines)+found.More, len(found.Machines)).
+			err = fault.New(fault.Usage, "ambiguous", "%q matches %d machines (limit %d per argument)",
+				name, len(found.Machines)+found.More, len(found.Machines)).
 				WithHint("use a longer prefix, or a selector")
 		}
 		if err != nil && (!n.watching || fault.Of(err).Exit != fault.NotFound) {

@@ -11,10 +11,13 @@ import (
 )
 
 func TestGreetingFitsOneScreenAndCutsNoWarning(t *testing.T) {
-	items := slices.Repeat([]advice.Item{{Problem: "1 silent: box", Steps: []remedy.Step{{Command: "fleet ls"}, {Command: "fleet delete box", Destroys: "its labels"}}}}, 12)
+	items := slices.Repeat([]advice.Item{
+		{Problem: "1 silent: box", Steps: []remedy.Step{{Command: "fleet ls"}, {Command: "fleet delete box", Destroys: "its labels"}}},
+	}, 12)
 	lines := itemLines(items, true)
 	text := strings.Join(lines, "\n")
-	if len(lines) > screenLines || !strings.HasSuffix(text, "6 more  fleet overview") || strings.Count(text, "fleet delete") != strings.Count(text, "its labels") {
+	if len(lines) > screenLines || !strings.HasSuffix(text, "6 more  fleet overview") ||
+		strings.Count(text, "fleet delete") != strings.Count(text, "its labels") {
 		t.Errorf("itemLines(items, true): got %q, want one screen with whole items and a count of 6 more", text)
 	}
 	if all := itemLines(items, false); len(all) != 3*len(items) {

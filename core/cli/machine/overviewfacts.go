@@ -54,7 +54,8 @@ func (s *survey) gather(ctx context.Context, isGreeting bool) error {
 	}
 	err := s.askPlane(first)
 	if err != nil && first.Err() != nil && ctx.Err() == nil {
-		return fault.New(fault.Unreachable, fault.CodeOf(err), "the plane did not respond within %s", greetWithin).WithHint("to wait longer, run: fleet overview")
+		return fault.New(fault.Unreachable, fault.CodeOf(err), "the plane did not respond within %s", greetWithin).
+			WithHint("to wait longer, run: fleet overview")
 	}
 	if err != nil {
 		return err
@@ -126,8 +127,16 @@ func (s *survey) readTeam(ctx context.Context) error {
 		return err
 	}
 	dirs := s.call.Factory.Dirs
-	s.Team = &advice.Team{Remains: remains, Dir: v.Dir, InGit: !s.plane.Membership().FollowsDepot() && teamdir.IsInCheckout(v.Dir), ExchangeErr: s.call.Factory.ExchangeError(),
-		Unsaved: len(unsaved), Unstored: team.Unstored(dirs, v), Ignored: v.Problems, Ending: team.EndingSoon(v, time.Now())}
+	s.Team = &advice.Team{
+		Remains:     remains,
+		Dir:         v.Dir,
+		InGit:       !s.plane.Membership().FollowsDepot() && teamdir.IsInCheckout(v.Dir),
+		ExchangeErr: s.call.Factory.ExchangeError(),
+		Unsaved:     len(unsaved),
+		Unstored:    team.Unstored(dirs, v),
+		Ignored:     v.Problems,
+		Ending:      team.EndingSoon(v, time.Now()),
+	}
 	for _, former := range v.List.Former {
 		if former.At.After(s.Team.LastRemoval) {
 			s.Team.LastRemoval = former.At

@@ -152,7 +152,8 @@ func describeMachine(c *factory.Call, m wire.Machine) error {
 		row("accepting", "false, because %s", phrase.WhyNoWork(m))
 	}
 	if c := m.Capacity; c != nil {
-		row("capacity", "%s, load %.1f, %s of memory and %s of disk free", phrase.Count(c.CPUs, "processor", "processors"), c.Load, printable.Size(c.MemoryBytes), printable.Size(c.DiskBytes))
+		row("capacity", "%s, load %.1f, %s of memory and %s of disk free",
+			phrase.Count(c.CPUs, "processor", "processors"), c.Load, printable.Size(c.MemoryBytes), printable.Size(c.DiskBytes))
 		row("running", "%s, %s", phrase.Count(c.Sessions, "session", "sessions"), phrase.Count(c.Orders, "order", "orders"))
 	}
 	heading := "releases:"

@@ -162,7 +162,8 @@ func (u *autoUpdater) key(m server.Upkept) (ssh.Signer, func(), error) {
 	}
 	if keyring.NeedsTouch(key) {
 		release()
-		return nil, nil, fault.New(fault.Refused, artifact.CodePluginKept, "cannot update automatically: signing requires touching your security key; run fleet update")
+		return nil, nil, fault.New(fault.Refused, artifact.CodePluginKept,
+			"cannot update automatically: signing requires touching your security key; run fleet update")
 	}
 	return key, release, nil
 }

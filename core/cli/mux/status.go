@@ -81,7 +81,8 @@ func muxGrid(m *wire.Mux, now time.Time) *termtable.Grid {
 	g := &termtable.Grid{Head: []string{"HOST", "DESTINATION", "STATE", "FOR", "CLIENTS", "ERROR"}, Flex: []int{0, 1, 5}}
 	for _, w := range m.Connections {
 		shade := map[string]termtable.Shade{wire.MuxConnected: termtable.Good, wire.MuxReconnecting: termtable.Warning, wire.MuxDown: termtable.Bad}[w.State]
-		g.Add(termtable.Cell{Text: w.Host}, termtable.Cell{Text: w.Destination}, termtable.Cell{Text: w.State, Shade: shade}, termtable.Cell{Text: printable.Age(now.Sub(w.Since.Time))},
+		g.Add(termtable.Cell{Text: w.Host}, termtable.Cell{Text: w.Destination},
+			termtable.Cell{Text: w.State, Shade: shade}, termtable.Cell{Text: printable.Age(now.Sub(w.Since.Time))},
 			termtable.Cell{Text: strconv.Itoa(w.Clients)}, termtable.Cell{Text: w.Error})
 	}
 	return g

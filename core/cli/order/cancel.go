@@ -129,7 +129,8 @@ func cancelVersion(ctx context.Context, c *command.Call, client *batch.Client, b
 		c.Notef("fleet: cannot mark %s as not good: %s", what, err)
 		c.Notef("fleet: its machines may not catch up to any version until a member with full access runs: %s", command.Quote("fleet", "order", "cancel", name))
 	} else if signed {
-		c.Notef("fleet: %s is now marked as not good, so no machine will catch up to it; to resume the rollout: %s", what, command.Quote("fleet", "order", "retry", name, "--cancelled"))
+		c.Notef("fleet: %s is now marked as not good, so no machine will catch up to it; to resume the rollout: %s",
+			what, command.Quote("fleet", "order", "retry", name, "--cancelled"))
 	}
 	return signed
 }

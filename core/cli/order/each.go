@@ -27,7 +27,8 @@ type eachOptions struct {
 
 func (o *eachOptions) flags() command.Flags {
 	return command.Flags{
-		command.String(&o.dir, "each", "", "send `DIR`/NAME only to the machine NAME, and DIR/KEY=VALUE to the machines with that label").SetAnywhere(&o.dirSet),
+		command.String(&o.dir, "each", "",
+			"send `DIR`/NAME only to the machine NAME, and DIR/KEY=VALUE to the machines with that label").SetAnywhere(&o.dirSet),
 		batchcmd.WithEachFlag(&o.withEach),
 	}
 }
@@ -65,7 +66,8 @@ func (o *eachOptions) addToRetry(jobs []batch.Job) error {
 		job.WithEach = o.withEach
 		switch name := job.Work.Each; {
 		case job.Work.Release != nil:
-			return fault.New(fault.Refused, "release_unknown", "the batch belongs to the release %s, but the plane does not list it as part of that release", job.Work.Release.Name)
+			return fault.New(fault.Refused, "release_unknown",
+				"the batch belongs to the release %s, but the plane does not list it as part of that release", job.Work.Release.Name)
 		case name == "" && o.dirSet:
 			return fault.Usagef("the original batch did not use --each")
 		case name != "" && o.dir == "":

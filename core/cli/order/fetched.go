@@ -46,7 +46,8 @@ func (opts *runOptions) checkDestination(c *command.Call) error {
 	case len(opts.fetch) == 0:
 		return fault.Usagef("--to needs --fetch")
 	case opts.detach || opts.release.set || c.WantsJSON():
-		return fault.Usagef("--to cannot be used with --detach, --release, --json or --jsonl").WithSteps(remedy.Fix("save the files afterwards with fleet order output --to"))
+		return fault.Usagef("--to cannot be used with --detach, --release, --json or --jsonl").
+			WithSteps(remedy.Fix("save the files afterwards with fleet order output --to"))
 	}
 	return nil
 }

@@ -56,7 +56,8 @@ also show colleagues' commands, and BY is the member whose key signed the order.
 With --watch, fleet redraws the list on a terminal. Otherwise it prints each order again
 whenever it changes.`,
 		Flags: append(append(command.ListFlags(),
-			command.Choice(&opts.state, "state", "", "only orders in `STATE`", wire.OrderWaiting, wire.OrderClaimed, wire.OrderRunning, wire.OrderDone, wire.OrderRefused, wire.OrderInterrupted, wire.OrderCancelled, wire.OrderExpired),
+			command.Choice(&opts.state, "state", "", "only orders in `STATE`", wire.OrderWaiting, wire.OrderClaimed,
+				wire.OrderRunning, wire.OrderDone, wire.OrderRefused, wire.OrderInterrupted, wire.OrderCancelled, wire.OrderExpired),
 			command.String(&opts.batch, "batch", "", "only orders in the batch `ID`, or PERSON:ID").SetAnywhere(&opts.batchSet),
 			command.Bool(&opts.failed, "failed", "only failed orders"),
 			command.Bool(&opts.unresolved, "unresolved", "only failed orders that need attention"),
@@ -64,7 +65,8 @@ whenever it changes.`,
 			command.String(&opts.submitter, "submitter", "", "only orders that `PERSON` submitted").SetAnywhere(&opts.submitterSet),
 			command.String(&opts.since, "since", "", "only orders submitted since `TIME`: 24h, or 2026-01-31"),
 			command.Int(&opts.limit, "limit", 0, "only the latest `N` orders; 0 lists all").SetAnywhere(&opts.limitSet),
-			command.Bool(&opts.watch, "watch", "keep the list up to date until you interrupt fleet")), fanout.SelectFlags().With(fanout.IgnoreMissingFlag()...)...),
+			command.Bool(&opts.watch, "watch", "keep the list up to date until you interrupt fleet")), fanout.SelectFlags().
+			With(fanout.IgnoreMissingFlag()...)...),
 		Run: factory.Run(opts.run)}
 }
 
@@ -304,7 +306,8 @@ func orderGrid(list []wire.OrderRecord, now time.Time) *termtable.Grid {
 			exit = fmt.Sprint(*o.Exit)
 		}
 		text := printable.Fit(workOf(o), 60)
-		g.Add(termtable.Cell{Text: o.ID}, termtable.Cell{Text: phrase.MachineName(o.MachineName, o.Machine)}, termtable.Cell{Text: phrase.OrderState(o), Shade: orderShade(o)}, termtable.Cell{Text: exit},
+		g.Add(termtable.Cell{Text: o.ID}, termtable.Cell{Text: phrase.MachineName(o.MachineName, o.Machine)},
+			termtable.Cell{Text: phrase.OrderState(o), Shade: orderShade(o)}, termtable.Cell{Text: exit},
 			termtable.Cell{Text: printable.Age(now.Sub(o.SubmittedAt.Time))}, termtable.Cell{Text: cmp.Or(o.Signer, o.By())}, termtable.Cell{Text: text})
 	}
 	return g

@@ -195,7 +195,8 @@ func startedOrders(c *command.Call, found *batch.Found) ([]wire.OrderRecord, err
 		return nil, batch.MayHaveRun(unsure[0])
 	}
 	if len(unsure) > 0 {
-		c.Notef("fleet: %s may have run; the plane was restored, and the machines have not reported the results yet", phrase.Count(len(unsure), "order", "orders"))
+		c.Notef("fleet: %s may have run; the plane was restored, and the machines have not reported the results yet",
+			phrase.Count(len(unsure), "order", "orders"))
 	}
 	switch skipped := len(found.Orders) - len(started) - len(unsure); {
 	case len(started) > 0 && skipped > 0:

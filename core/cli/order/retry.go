@@ -170,6 +170,7 @@ func noteCancelled(c *command.Call, named *batch.Named, word string) {
 func noteUnsure(c *command.Call, retry *batch.Retry) {
 	if len(retry.Unsure) > 0 {
 		c.Notef("fleet: skipped, because the order may have run before the plane was restored: %s", phrase.Names(retry.Unsure))
-		c.Notef("fleet: try again after they check in, or retry the order on one of them with: %s", command.Quote("fleet", "order", "retry", retry.Unsure[0]+"/"+retry.Request.Batch))
+		c.Notef("fleet: try again after they check in, or retry the order on one of them with: %s",
+			command.Quote("fleet", "order", "retry", retry.Unsure[0]+"/"+retry.Request.Batch))
 	}
 }

@@ -84,7 +84,9 @@ func newOrderWorld(t *testing.T) *orderWorld {
 		}
 		w.mu.Lock()
 		defer w.mu.Unlock()
-		if i := slices.IndexFunc(w.got, func(have wire.OrderSubmission) bool { return have.Machine == s.Machine && have.ID == s.ID }); i >= 0 && w.got[i].Content != s.Content {
+		if i := slices.IndexFunc(w.got, func(have wire.OrderSubmission) bool {
+			return have.Machine == s.Machine && have.ID == s.ID
+		}); i >= 0 && w.got[i].Content != s.Content {
 			out.Header().Set("Content-Type", "application/json")
 			out.WriteHeader(http.StatusConflict)
 			json.NewEncoder(out).Encode(wire.Error{Error: wire.ErrorDetail{Code: wire.CodeConflict}})
@@ -147,7 +149,12 @@ func (w *orderWorld) getenv(k string) string { return w.env[k] }
 
 func (w *orderWorld) run(in string, args ...string) (out, errOut string, exit int) {
 	var o, e bytes.Buffer
-	exit = cli.Main(append([]string{"fleet"}, args...), command.IO{Stdin: strings.NewReader(in), Stdout: &o, Stderr: &e, Getenv: w.getenv}, installenv.Build{Version: "1"})
+	exit = cli.Main(append([]string{"fleet"}, args...), command.IO{
+		Stdin:  strings.NewReader(in),
+		Stdout: &o,
+		Stderr: &e,
+		Getenv: w.getenv,
+	}, installenv.Build{Version: "1"})
 	return o.String(), e.String(), exit
 }
 
@@ -200,7 +207,8 @@ func TestMachineReadsSubmittedOrder(t *testing.T) {
 	}
 	o := w.open(w.got[0])
 	if o.ID != "nightly-1" || o.Machine != w.laptop.ID || o.Audience != w.audience || o.Replaces != "nightly" || o.Workspace != "site" || o.Env["K"] != "a=b" ||
-		string(o.Input) != "echo hi\n" || o.TimeoutS != 90 || o.ExpiresAt.Sub(o.SignedAt.Time) != 24*time.Hour || !slices.Equal(o.Argv, []wire.Exact{"sh", "-s", "\xff"}) {
+		string(o.Input) != "echo hi\n" || o.TimeoutS != 90 || o.ExpiresAt.Sub(o.SignedAt.Time) != 24*time.Hour ||
+		!slices.Equal(o.Argv, []wire.Exact{"sh", "-s", "\xff"}) {
 		t.Errorf("%+v", o)
 	}
 	if got := w.recorded(o); !slices.Equal(got, o.Argv) {
@@ -266,7 +274,8 @@ func TestWaitReturnsExitCodeOfCommand(t *testing.T) {
 
 func TestOldAgentWithoutLinkIsNamed(t *testing.T) {
 	w := newOrderWorld(t)
-	if _, errOut, exit := w.run("", "order", "submit", "laptop", "--", "true"); exit != fault.Refused || !strings.Contains(errOut, "laptop (version 1.0.0) or the plane is too old") {
+	if _, errOut, exit := w.run("", "order", "submit", "laptop", "--", "true"); exit != fault.Refused ||
+		!strings.Contains(errOut, "laptop (version 1.0.0) or the plane is too old") {
 		t.Errorf("exit %d: %s", exit, errOut)
 	}
 }
@@ -312,7 +321,8 @@ func TestPlaneCannotGiveNameToAnotherMachine(t *testing.T) {
 		}
 	}
 	w.laptop.Name, w.server.Name = "server", "laptop"
-	if _, errOut, exit := w.run("", "order", "submit", "laptop", "--", "rm", "-r", "scratch"); exit != fault.Refused || !strings.Contains(errOut, `but "server" on this workstation`) || len(w.got) > 0 {
+	if _, errOut, exit := w.run("", "order", "submit", "laptop", "--", "rm", "-r", "scratch"); exit != fault.Refused ||
+		!strings.Contains(errOut, `but "server" on this workstation`) || len(w.got) > 0 {
 		t.Errorf("exit %d: %s", exit, errOut)
 	}
 
@@ -337,7 +347,8 @@ func TestTokenWithOnlyOrderScopeNamesKnownMachines(t *testing.T) {
 	if _, errOut, exit := w.run("", "order", "submit", "server", "--", "true"); exit != 0 || len(w.got) != 1 || w.got[0].Machine != w.server.ID {
 		t.Errorf("exit %d: %s", exit, errOut)
 	}
-	if _, errOut, exit := w.run("", "order", "submit", "other", "--", "true"); exit != fault.Refused || !strings.Contains(errOut, "a token needs --scope read") {
+	if _, errOut, exit := w.run("", "order", "submit", "other", "--", "true"); exit != fault.Refused ||
+		!strings.Contains(errOut, "a token needs --scope read") {
 		t.Errorf("exit %d: %s", exit, errOut)
 	}
 	if out, errOut, exit := w.run("", "order", "wait", "laptop/x"); exit != 7 {

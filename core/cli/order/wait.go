@@ -61,7 +61,15 @@ func (opts *waitOptions) run(ctx context.Context, c *factory.Call) error {
 		members[i] = batch.Member{Machine: lookup.Machine{ID: o.Machine, Name: o.MachineName}, Order: o}
 	}
 	report := follow.NewReport(c, follow.MachinesOf(members), true, false)
-	watch := follow.Watch{Report: report, Plane: finder.Results, Machines: finder.Client, Batch: found.Name, Patient: true, AsBatch: opts.asBatch, Limit: opts.timeout}
+	watch := follow.Watch{
+		Report:   report,
+		Plane:    finder.Results,
+		Machines: finder.Client,
+		Batch:    found.Name,
+		Patient:  true,
+		AsBatch:  opts.asBatch,
+		Limit:    opts.timeout,
+	}
 	if err := watch.Run(ctx, members); err != nil || found.Batch == nil {
 		if b := found.Batch; b != nil && b.About != nil && b.About.Kind == wire.KindRun {
 			adviseCorrection(c.Call, report, found.Name)

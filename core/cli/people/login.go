@@ -172,7 +172,8 @@ func (opts *Login) LogIn(ctx context.Context, c *factory.Call, url string) (*wir
 		if roots, err = localstate.RootsOfPin(ctx, url, invite.Servers.CAPin); err != nil {
 			return nil, opts.explainAtSetup(err, invite.Servers)
 		}
-	case pin != "" && (known == nil || cmdflags.GlobalsOf(c.Call).CAPinTyped): // for a known plane, ignore a pin from the environment: it may be for another plane
+	case pin != "" &&
+		(known == nil || cmdflags.GlobalsOf(c.Call).CAPinTyped): // for a known plane, ignore a pin from the environment: it may be for another plane
 		if roots, err = localstate.RootsOfPin(ctx, url, pin); err != nil {
 			return nil, err
 		}
@@ -232,7 +233,15 @@ func (opts *Login) LogIn(ctx context.Context, c *factory.Call, url string) (*wir
 		}
 	}
 	nameNewKeys(ctx, c.Call, client.As(secret.Of(answer.Token)), answer.Person, fp)
-	return &wire.Whoami{Schema: wire.SchemaWhoami, Plane: url, Kind: "person", Name: answer.Person, Role: answer.Role, Key: fp, ExpiresAt: &answer.ExpiresAt}, nil
+	return &wire.Whoami{
+		Schema:    wire.SchemaWhoami,
+		Plane:     url,
+		Kind:      "person",
+		Name:      answer.Person,
+		Role:      answer.Role,
+		Key:       fp,
+		ExpiresAt: &answer.ExpiresAt,
+	}, nil
 }
 
 // keySource returns the source of the SSH key to log in with. Call Invitation first, because the invitation can name
@@ -259,7 +268,8 @@ func nameNewKeys(ctx context.Context, c *command.Call, client *planeclient.Clien
 	}
 	for _, k := range p.Keys {
 		if k.VouchesAt != nil && time.Now().Before(k.VouchesAt.Time) && k.Fingerprint != own {
-			c.Notef("a key was added to your account at %s; if you did not add it, remove it: fleet person key rm %s", k.AddedAt.Shown(), command.Quote(person, k.Fingerprint))
+			c.Notef("a key was added to your account at %s; if you did not add it, remove it: fleet person key rm %s",
+				k.AddedAt.Shown(), command.Quote(person, k.Fingerprint))
 		}
 	}
 }

@@ -49,12 +49,18 @@ func TestLoginNamesOtherOwnerOfKey(t *testing.T) {
 	defer srv.Close()
 	getenv := func(k string) string { return map[string]string{"HOME": dir}[k] }
 	roots := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: srv.Certificate().Raw})
-	if _, err := localstate.DirsOf(getenv).SaveLogin(t.Context(), srv.URL, string(roots), "SHA256:other", wire.LoginAnswer{Token: "fs_x", Person: "dana", ExpiresAt: until}); err != nil {
+	if _, err := localstate.DirsOf(getenv).SaveLogin(t.Context(), srv.URL, string(roots),
+		"SHA256:other", wire.LoginAnswer{Token: "fs_x", Person: "dana", ExpiresAt: until}); err != nil {
 		t.Fatal(err)
 	}
 	for _, warns := range []bool{true, false} { // only the first login switches from dana to mo, so only it warns
 		var out, errOut bytes.Buffer
-		exit := cli.Main([]string{"fleet", "login", "--key", dir + "/key"}, command.IO{Stdin: strings.NewReader(""), Stdout: &out, Stderr: &errOut, Getenv: getenv}, installenv.Build{Version: "1"})
+		exit := cli.Main([]string{"fleet", "login", "--key", dir + "/key"}, command.IO{
+			Stdin:  strings.NewReader(""),
+			Stdout: &out,
+			Stderr: &errOut,
+			Getenv: getenv,
+		}, installenv.Build{Version: "1"})
 		if exit != 0 || strings.Contains(errOut.String(), "this key belongs to mo, but your last login here was as dana") != warns {
 			t.Errorf("exit %d, want a warning: %t\n%s%s", exit, warns, &out, &errOut)
 		}

@@ -102,7 +102,8 @@ func (opts *Login) prepareComputer(ctx context.Context, c *factory.Call, url str
 		c.Notef("Machines accept orders only from the team's keys. While you are the only member, keep a backup of your SSH key, %s and %s.", dir, state)
 		c.Notef("%s", advice)
 	}
-	c.Notef("To share the team, %srun: fleet team add NAME --key NAME.pub --admin --invite NAME.invite", team.WithGit(p.Team(), "commit its directory to git, and "))
+	c.Notef("To share the team, %srun: fleet team add NAME --key NAME.pub --admin --invite NAME.invite",
+		team.WithGit(p.Team(), "commit its directory to git, and "))
 	return nil
 }
 

@@ -71,7 +71,8 @@ func (opts *Login) confirmInvitedTeam(ctx context.Context, c *factory.Call) (*te
 	}
 	v := &accepted.View
 	if v.Settings == nil {
-		return nil, fault.New(fault.Refused, "team_invalid", "the team's directory in the depot does not specify a plane").WithHint("ask an administrator to run: fleet team save --all")
+		return nil, fault.New(fault.Refused, "team_invalid", "the team's directory in the depot does not specify a plane").
+			WithHint("ask an administrator to run: fleet team save --all")
 	}
 	opts.url = cmp.Or(opts.url, v.Settings.Plane)
 	opts.Pin = v.Settings.Pin

@@ -69,7 +69,8 @@ func printPersonChange(c *command.Call, change wire.PersonChanged) error {
 		c.Notef("cancelled orders: %d", change.Orders)
 	}
 	for _, s := range change.SignerOn {
-		c.Notef("%s still accepts orders signed with the key %s; to remove this signer:\n  fleet signers rm %[3]s --key %[2]s", phrase.MachineName(s.Name, s.Machine), s.Key, command.Quote(phrase.MachineName(s.Name, s.Machine)))
+		c.Notef("%s still accepts orders signed with the key %s; to remove this signer:\n  fleet signers rm %[3]s --key %[2]s",
+			phrase.MachineName(s.Name, s.Machine), s.Key, command.Quote(phrase.MachineName(s.Name, s.Machine)))
 	}
 	if change.MoreSignerOn > 0 {
 		c.Notef("%d more machines still accept orders signed with this user's keys; fleet signers ls lists the keys of a machine", change.MoreSignerOn)

@@ -52,7 +52,8 @@ func keyGrid(list []wire.PersonKey, now time.Time) *termtable.Grid {
 		if k.LastUsed != nil {
 			used = printable.Age(now.Sub(k.LastUsed.Time)) + " ago"
 		}
-		g.Add(termtable.Cell{Text: k.Fingerprint}, termtable.Cell{Text: k.Type}, termtable.Cell{Text: printable.Age(now.Sub(k.AddedAt.Time)) + " ago"}, termtable.Cell{Text: used})
+		g.Add(termtable.Cell{Text: k.Fingerprint}, termtable.Cell{Text: k.Type},
+			termtable.Cell{Text: printable.Age(now.Sub(k.AddedAt.Time)) + " ago"}, termtable.Cell{Text: used})
 	}
 	return g
 }

@@ -33,7 +33,8 @@ func webCommand() *command.Command {
 so do not share it. The pages show machines, orders, the audit log and users, and let you
 approve machines. On a terminal, fleet also shows the link as a QR code.`,
 		Flags: command.JSONFlags(false).With(command.Bool(&opts.noQR, "no-qr", "do not show the QR code"),
-			command.String(&opts.pagesURL, "pages-url", "", "use `URL` in the link, if the plane serves its web pages under this alternate name").Env("FLEET_PAGES_URL")),
+			command.String(&opts.pagesURL, "pages-url", "",
+				"use `URL` in the link, if the plane serves its web pages under this alternate name").Env("FLEET_PAGES_URL")),
 		Run: factory.Run(func(ctx context.Context, c *factory.Call) error { return runWeb(ctx, c, opts) }),
 	}
 }
@@ -62,7 +63,8 @@ func runWeb(ctx context.Context, c *factory.Call, opts webOptions) error {
 		qrterminal.GenerateHalfBlock(link.URL, qrterminal.L, c.Stderr.Raw())
 	}
 	if link.PagesURL != "" && !secondName {
-		c.Notef("the plane reports %s as an alternate URL for its web pages; if that URL belongs to your plane, use fleet web --pages-url %s", link.PagesURL, command.Quote(link.PagesURL))
+		c.Notef("the plane reports %s as an alternate URL for its web pages; if that URL belongs to your plane, use fleet web --pages-url %s",
+			link.PagesURL, command.Quote(link.PagesURL))
 	} else if opts.pagesURL != "" && !secondName {
 		c.Notef("ignoring --pages-url, because this plane has no alternate URL for its web pages")
 	}

@@ -186,7 +186,8 @@ func printTest(e *installenv.Env, doc plugin.TestDoc) error {
 		return fault.New(fault.Failure, "plugin_nonconforming", "%d of %d checks failed", failed, len(doc.Checks))
 	}
 	if doc.Host == "" && doc.Plugin != nil && doc.Plugin.Kind == string(sdk.KindService) && !e.Call.WantsJSON() {
-		e.Call.Notef("This test did not start a service, so the plugin may still fail on a machine.\nhint: fleet plugin test %s --host HOST", command.Quote(e.Call.Arg(0)))
+		e.Call.Notef("This test did not start a service, so the plugin may still fail on a machine.\nhint: fleet plugin test %s --host HOST",
+			command.Quote(e.Call.Arg(0)))
 	}
 	return nil
 }

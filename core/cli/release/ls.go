@@ -129,7 +129,8 @@ func ringRow(name string, ring planner.Ring) []termtable.Cell {
 	}
 	n := ring.Counts
 	return append(termtable.Words(name, good, machines, strconv.Itoa(n.Current)),
-		count(n.Behind, termtable.Warning), count(n.Failed, termtable.Bad), count(n.Unhealthy, termtable.Bad), count(n.Ahead, termtable.Warning), count(n.Frozen, termtable.Plain))
+		count(n.Behind, termtable.Warning), count(n.Failed, termtable.Bad), count(n.Unhealthy, termtable.Bad),
+		count(n.Ahead, termtable.Warning), count(n.Frozen, termtable.Plain))
 }
 
 func count(n int, shade termtable.Shade) termtable.Cell {
@@ -139,7 +140,13 @@ func count(n int, shade termtable.Shade) termtable.Cell {
 	return termtable.Cell{Text: strconv.Itoa(n), Shade: shade}
 }
 
-var shades = map[string]termtable.Shade{releasestate.Current: termtable.Good, releasestate.Behind: termtable.Warning, releasestate.Ahead: termtable.Warning, releasestate.Failed: termtable.Bad, releasestate.Unhealthy: termtable.Bad}
+var shades = map[string]termtable.Shade{
+	releasestate.Current:   termtable.Good,
+	releasestate.Behind:    termtable.Warning,
+	releasestate.Ahead:     termtable.Warning,
+	releasestate.Failed:    termtable.Bad,
+	releasestate.Unhealthy: termtable.Bad,
+}
 
 func machineTable(r planner.Summary) *termtable.Grid {
 	table := &termtable.Grid{Head: []string{"MACHINE", "PRESENCE", "RELEASE", "STATE", "ORDER"}, Flex: []int{4}}

@@ -19,7 +19,11 @@ func TestUnhealthyVersionNamesRollback(t *testing.T) {
 	}
 	back := &planner.BackHint{From: "v3", To: "v2", Machines: []string{"k1", "k2"}, Args: []string{"till", "--all"}}
 	r.Machines = []planner.MachineSummary{{Name: "k1", State: releasestate.Unhealthy, Version: "v3", Remedy: planner.RemedyAgain, Back: back}}
-	if got, want := remedies(advice.Caller{Role: wire.RoleOwner}, r), []string{"k1 is unhealthy", "    to install till once more: fleet release sync till --again k1", "    if the version is the cause, roll k1, k2 back from v3 to v2: fleet release back till --all"}; !slices.Equal(got, want) {
+	if got, want := remedies(advice.Caller{Role: wire.RoleOwner}, r), []string{
+		"k1 is unhealthy",
+		"    to install till once more: fleet release sync till --again k1",
+		"    if the version is the cause, roll k1, k2 back from v3 to v2: fleet release back till --all",
+	}; !slices.Equal(got, want) {
 		t.Errorf("want %q, got %q", want, got)
 	}
 }

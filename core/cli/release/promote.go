@@ -50,7 +50,8 @@ with the same output and exit codes.`,
 		Min:        1,
 		Max:        -1,
 		Positional: []*string{&opts.version},
-		Flags: slices.Concat(command.JSONFlags(true), opts.flags(), opts.pacing.Flags().For("pacing"), batchcmd.WindowFlags(&opts.window).For("scheduling"), opts.planFlags()).With(
+		Flags: slices.Concat(command.JSONFlags(true), opts.flags(), opts.pacing.Flags().For("pacing"),
+			batchcmd.WindowFlags(&opts.window).For("scheduling"), opts.planFlags()).With(
 			batchcmd.WithEachFlag(&opts.withEach),
 			keyring.Flag(&opts.signKey),
 		),

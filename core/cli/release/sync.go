@@ -115,7 +115,8 @@ func (opts *syncOptions) readAgain(releases []string) error {
 	case len(releases) == 0:
 		return fault.Usagef("--again needs the name of one release")
 	case len(releases) > 1:
-		return fault.Usagef("--again works on one release, but the command has %d arguments", len(releases)).WithSteps(remedy.Fix("for several machines, repeat --again"))
+		return fault.Usagef("--again works on one release, but the command has %d arguments", len(releases)).
+			WithSteps(remedy.Fix("for several machines, repeat --again"))
 	}
 	scope, err := team.ParseScope("--again", opts.again)
 	if err != nil {

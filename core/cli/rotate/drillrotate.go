@@ -31,8 +31,9 @@ code is 3 if there are any, or 8 if all of them are simply offline.
 
 A drill never locks out a machine, so it is safe to run from cron. A second drill joins the one
 that is already running.`,
-		Flags: command.JSONFlags(true).With(command.Duration(&opts.timeout, "timeout", 10*time.Minute, "stop the drill after at most `D`"), quietFlag(&opts.quiet)),
-		Run:   factory.Run(func(ctx context.Context, c *factory.Call) error { return runDrillRotate(ctx, c, opts) }),
+		Flags: command.JSONFlags(true).
+			With(command.Duration(&opts.timeout, "timeout", 10*time.Minute, "stop the drill after at most `D`"), quietFlag(&opts.quiet)),
+		Run: factory.Run(func(ctx context.Context, c *factory.Call) error { return runDrillRotate(ctx, c, opts) }),
 	}
 }
 

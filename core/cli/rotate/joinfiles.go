@@ -14,7 +14,14 @@ import (
 // warnOfJoinFiles warns about the images and admissions that a rotation will make outdated, and returns all images and
 // admissions that it found. Pass a call that --quiet has not silenced. A failure does not stop the rotation, which may
 // be urgent.
-func warnOfJoinFiles(ctx context.Context, c *factory.Call, plane *localstate.Plane, client *planeclient.Client, kind string, opts rolloutOptions) staleimages.Files {
+func warnOfJoinFiles(
+	ctx context.Context,
+	c *factory.Call,
+	plane *localstate.Plane,
+	client *planeclient.Client,
+	kind string,
+	opts rolloutOptions,
+) staleimages.Files {
 	if opts.status || opts.abort {
 		return staleimages.Files{}
 	}
@@ -25,7 +32,8 @@ func warnOfJoinFiles(ctx context.Context, c *factory.Call, plane *localstate.Pla
 	}
 	ended := files.EndedBy(kind)
 	if len(ended.Images) > 0 {
-		c.Notef("fleet: warning: these images contain the current %s, and will stop working: %s\nafter the rotation, fleet prints the command to rebuild each one",
+		c.Notef(
+			"fleet: warning: these images contain the current %s, and will stop working: %s\nafter the rotation, fleet prints the command to rebuild each one",
 			materialName(kind), fanout.Counted(ended.Images))
 	}
 	if len(ended.Admissions) > 0 {

@@ -242,7 +242,9 @@ var errTimedOut = errors.New("timed out")
 
 // watchRotation prints each step until the rotation ends. It keeps retrying if the plane is unreachable. It
 // returns the last known state even on error.
-func watchRotation(ctx context.Context, c *command.Call, p *planeclient.Client, r wire.MaterialRotation, limit time.Duration, m mover) (wire.MaterialRotation, error) {
+func watchRotation(
+	ctx context.Context, c *command.Call, p *planeclient.Client, r wire.MaterialRotation, limit time.Duration, m mover,
+) (wire.MaterialRotation, error) {
 	if limit > 0 {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeoutCause(ctx, limit, errTimedOut)

@@ -172,7 +172,8 @@ func (r *credentialRotation) rotateOne(ctx context.Context, one *fanout.One) (fa
 	}
 	if !r.opts.wait && r.opts.quiet && cannotRotate(m) { // nobody would see the status
 		words, hint := reasonForDelay(m)
-		return unrotated(m, asked), fault.New(fault.Refused, "not_rotated", "%s is not rotating: %s", one.Label(), phrase.Clean(words)).WithHint("%s", phrase.Clean(hint))
+		return unrotated(m, asked), fault.New(fault.Refused, "not_rotated", "%s is not rotating: %s", one.Label(), phrase.Clean(words)).
+			WithHint("%s", phrase.Clean(hint))
 	}
 	if !r.opts.wait {
 		return unrotated(m, asked), nil
@@ -332,5 +333,6 @@ func notRotated(m wire.Machine, limit time.Duration) error {
 	if isBehind(m) {
 		code = wire.CodeBehind
 	}
-	return fault.New(fault.NotYet, code, "%[2]s did not rotate within %[1]v: %[3]s", limit, phrase.MachineName(m.Name, m.ID), phrase.Clean(words)).WithHint("%s", phrase.Clean(hint))
+	return fault.New(fault.NotYet, code, "%[2]s did not rotate within %[1]v: %[3]s", limit, phrase.MachineName(m.Name, m.ID), phrase.Clean(words)).
+		WithHint("%s", phrase.Clean(hint))
 }

@@ -13,7 +13,9 @@ import (
 // R21, R22
 func TestRotateReportsReasonForDelay(t *testing.T) {
 	full := func(m *wire.Machine) {
-		m.Readiness.Blockers = []wire.Blocker{{Code: "credential_unwritable", Severity: wire.SeverityBlock, Detail: "no space left on device", Remedy: "make room"}}
+		m.Readiness.Blockers = []wire.Blocker{
+			{Code: "credential_unwritable", Severity: wire.SeverityBlock, Detail: "no space left on device", Remedy: "make room"},
+		}
 	}
 	for name, x := range map[string]struct {
 		change       func(*wire.Machine)
@@ -24,7 +26,10 @@ func TestRotateReportsReasonForDelay(t *testing.T) {
 		"behind": {func(m *wire.Machine) {
 			m.Presence, m.Credential.BehindAt = wire.Absent, &wire.Time{Time: m.LastCheck.Add(time.Minute)}
 		}, wire.StatusRequested, wire.CodeBehind, []string{"outdated", "reinstall it"}},
-		"full and silent since": {func(m *wire.Machine) { full(m); m.Presence = wire.Absent }, wire.StatusRequested, "not_yet", []string{"absent", "when it returns"}},
+		"full and silent since": {func(m *wire.Machine) {
+			full(m)
+			m.Presence = wire.Absent
+		}, wire.StatusRequested, "not_yet", []string{"absent", "when it returns"}},
 		"stopped": {func(m *wire.Machine) {
 			m.Presence, m.Lifecycle.State = wire.Absent, wire.LifecycleStopped
 		}, wire.StatusRequested, "not_yet", []string{"stopped", "fleet start web-1"}},
@@ -52,7 +57,8 @@ func TestSecondRotateJoinsFirst(t *testing.T) {
 	p := inprocess.NewPlane(t)
 	for range 2 {
 		if out, errOut, exit := p.Run("rotate", "web-w", "--json"); exit != 0 || !strings.Contains(out, `"requested_at": "2026-01-02T03:04:05`) {
-			t.Fatalf(`rotate web-w --json: got stdout %q, stderr %q, exit %v; want exit 0 and stdout containing '"requested_at": "2026-01-02T03:04:05'`, out, errOut, exit)
+			t.Fatalf(`rotate web-w --json: got stdout %q, stderr %q, exit %v; want exit 0 and stdout containing '"requested_at": "2026-01-02T03:04:05'`,
+				out, errOut, exit)
 		}
 	}
 	if out, errOut, exit := p.Run("rotate", "--all", "--wait", "--timeout", "20s", "--presence", "present"); exit != 2 {

@@ -209,7 +209,8 @@ func (s *signedMover) abort(ctx context.Context, current fetchRotation, req *wir
 	// fleet therefore signs only a value that it already trusts.
 	if s.material == wire.MaterialURL {
 		if r.FromValue != s.plane.URL() {
-			return fault.New(fault.Refused, wire.CodeConflict, "cannot abort: the plane reports %s as its previous URL, but fleet uses %s", phrase.Clean(r.FromValue), s.plane.URL()).
+			return fault.New(fault.Refused, wire.CodeConflict,
+				"cannot abort: the plane reports %s as its previous URL, but fleet uses %s", phrase.Clean(r.FromValue), s.plane.URL()).
 				WithHint("if that URL belongs to your plane, log in with fleet login %s, and run this command again", command.Quote(r.FromValue))
 		}
 		return s.sign(ctx, r, r.FromValue, req)

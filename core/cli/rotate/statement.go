@@ -24,7 +24,13 @@ import (
 // sign creates a statement and signs it.
 func (s *signedMover) sign(ctx context.Context, r wire.MaterialRotation, value string, req *wire.RotationRequest) error {
 	now := time.Now()
-	st := wire.Statement{Schema: wire.SchemaStatement, Kind: s.material, Version: r.Next, Planes: r.Planes, SignedAt: wire.HashedTime{Time: now.UTC().Truncate(time.Second)}}
+	st := wire.Statement{
+		Schema:   wire.SchemaStatement,
+		Kind:     s.material,
+		Version:  r.Next,
+		Planes:   r.Planes,
+		SignedAt: wire.HashedTime{Time: now.UTC().Truncate(time.Second)},
+	}
 	if s.material == wire.MaterialURL {
 		st.URL = value
 	} else {
@@ -56,7 +62,8 @@ func (s *signedMover) checkReported(st *wire.Statement, now time.Time) error {
 		return fault.New(fault.Refused, wire.CodeConflict, "the plane does not list %s as its URL, so no machine would accept the statement", s.plane.URL())
 	}
 	if most := wire.HighestVersion(now); st.Version > most {
-		return fault.New(fault.Refused, wire.CodeConflict, "cannot sign the new URL or root: the plane requested version %d, but this workstation's clock allows at most %d", st.Version, most).
+		return fault.New(fault.Refused, wire.CodeConflict,
+			"cannot sign the new URL or root: the plane requested version %d, but this workstation's clock allows at most %d", st.Version, most).
 			WithHint("check this workstation's clock, and try again in a minute; if the error persists, the plane may be compromised")
 	}
 	known, err := s.plane.URLs()

@@ -36,7 +36,8 @@ func TestFleetSignsOnlyKnownURLs(t *testing.T) { // R26
 	p.Rotates = idle(p, 2, "https://other.example", "https://new.example")
 	to := []string{"rotate", "url", "--to", "https://new.example"}
 	_, errOut, exit := p.Run(to...)
-	if exit != 9 || !strings.Contains(errOut, "does not know: https://other.example\n") || !strings.Contains(errOut, "fleet rotate url --to https://new.example --also https://other.example\n") {
+	if exit != 9 || !strings.Contains(errOut, "does not know: https://other.example\n") ||
+		!strings.Contains(errOut, "fleet rotate url --to https://new.example --also https://other.example\n") {
 		t.Error(exit, errOut)
 	}
 	// signs checks that fleet gets as far as signing. The test has no key, so signing fails.
@@ -71,7 +72,8 @@ func TestFleetUsesOnlyNamedURL(t *testing.T) { // R26
 	for _, timeout := range []string{"1ns", "1s"} { // only the second leaves time for a request
 		_, errOut, exit := p.Run("rotate", "url", "--resume", "--timeout", timeout)
 		if exit != 8 || asked.Load() != 0 || !strings.Contains(errOut, "fleet rotate url --to "+other.URL) {
-			t.Errorf("rotate url --resume --timeout %s: got exit %v, %v, stderr %q; want exit 8, no request to the other URL and a hint with --to", timeout, exit, asked.Load(), errOut)
+			t.Errorf("rotate url --resume --timeout %s: got exit %v, %v, stderr %q; want exit 8, no request to the other URL and a hint with --to",
+				timeout, exit, asked.Load(), errOut)
 		}
 	}
 	_, errOut, exit := p.Run("rotate", "url", "--resume", "--leave", "web-1")

@@ -39,7 +39,8 @@ var execSpec = fanout.Spec{Does: "run the command", Acts: true, Linked: true, En
 
 func execCommand(via reach.Reach) *command.Command {
 	var opts execOptions
-	script := command.String(&opts.script, "script", "", "run the local `FILE` on the machine; the words after -- are its arguments").SetOnCommandLine(&opts.scriptSet)
+	script := command.String(&opts.script, "script", "",
+		"run the local `FILE` on the machine; the words after -- are its arguments").SetOnCommandLine(&opts.scriptSet)
 	return &command.Command{
 		Name:    "exec",
 		Args:    "MACHINE…|SELECTOR -- CMD…",

@@ -52,7 +52,8 @@ func (r *remoteCommand) transferWithin(ctx context.Context, local agentclient.At
 	case err == nil:
 		return nil, fault.New(fault.NotYet, codeTimedOut, "the command was stopped after %s (--timeout)", r.timeout)
 	}
-	return nil, fault.New(fault.NotYet, codeTimedOut, "the command timed out after %s (--timeout), but the machine did not confirm that it stopped, so it may still be running", r.timeout).
+	return nil, fault.New(fault.NotYet, codeTimedOut,
+		"the command timed out after %s (--timeout), but the machine did not confirm that it stopped, so it may still be running", r.timeout).
 		WithHint("fleet sessions %s --running", command.Quote(r.agent.One.Label()))
 }
 

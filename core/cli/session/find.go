@@ -57,7 +57,8 @@ func errNameTaken(agent *reach.Agent, running *wire.Session) error {
 // checkSession refuses an argument that cannot name a session.
 func checkSession(word string) error {
 	if !sessionid.IsPrefix(word) && wire.CheckSessionName(word) != nil {
-		return fault.Usagef("%q is neither a session name nor a session ID such as s_a2b3c4d5e6", word).WithHint("fleet sessions lists the sessions of a machine")
+		return fault.Usagef("%q is neither a session name nor a session ID such as s_a2b3c4d5e6", word).
+			WithHint("fleet sessions lists the sessions of a machine")
 	}
 	return nil
 }

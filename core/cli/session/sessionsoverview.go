@@ -126,7 +126,8 @@ func overviewCells(s wire.Session) []termtable.Cell {
 	} else if s.By.Source == wire.SourceClaimed {
 		program = "(by " + personWords(s.By) + ") " + program
 	}
-	return []termtable.Cell{{Text: s.ID}, {Text: cmp.Or(s.Name, "-")}, stateCell(s), {Text: idle}, {Text: cmp.Or(s.Workspace, "-")}, {Text: program + remarks(s)}}
+	return []termtable.Cell{{Text: s.ID}, {Text: cmp.Or(s.Name, "-")}, stateCell(s),
+		{Text: idle}, {Text: cmp.Or(s.Workspace, "-")}, {Text: program + remarks(s)}}
 }
 
 func stateCell(s wire.Session) termtable.Cell {

@@ -81,7 +81,8 @@ func printActivities(c *command.Call, done []fanout.Done, since time.Time) error
 			if a.Order != "" {
 				text += " (order " + a.Order + ")"
 			}
-			g.Add(termtable.Words(d.Label(), a.At.Local().Format(time.DateTime), personWords(a.By), a.Kind, cmp.Or(a.ID, "-"), resultWords(a), text+fileWords(a))...)
+			g.Add(termtable.Words(d.Label(), a.At.Local().Format(time.DateTime),
+				personWords(a.By), a.Kind, cmp.Or(a.ID, "-"), resultWords(a), text+fileWords(a))...)
 		}
 	}
 	if len(g.Rows) == 0 {

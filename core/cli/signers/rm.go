@@ -30,9 +30,10 @@ func removeCommand(b installenv.Build) *command.Command {
 		Help: "From now on, the machine refuses orders signed with the key, including those that are already waiting.\nRunning orders " +
 			"continue; use fleet order cancel --running to stop them.\n\n" + agentmaint.Help +
 			"\n\nWithout --expires, an order to remove a key waits for 30 days.",
-		Max:   -1,
-		Flags: signersFlags(command.Strings(&opts.fingerprints, "key", "`FINGERPRINT` of the key, SHA256:…; may be given more than once")).With(opts.orOrder.Flags()...),
-		Run:   factory.Run(installenv.With(b, opts.run)),
+		Max: -1,
+		Flags: signersFlags(command.Strings(&opts.fingerprints, "key", "`FINGERPRINT` of the key, SHA256:…; may be given more than once")).
+			With(opts.orOrder.Flags()...),
+		Run: factory.Run(installenv.With(b, opts.run)),
 	}
 }
 

@@ -94,7 +94,8 @@ func checkDepotInvite(v *teamdir.View, path string) error {
 	case path == "":
 		return nil
 	case !v.Mode().InDepot():
-		return fault.Usagef("--invite requires a team whose directory is stored in the depot").WithSteps(remedy.Fix("omit it, and check out the directory on the new workstation"))
+		return fault.Usagef("--invite requires a team whose directory is stored in the depot").
+			WithSteps(remedy.Fix("omit it, and check out the directory on the new workstation"))
 	}
 	return checkInvitePath(path)
 }

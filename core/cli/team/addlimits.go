@@ -49,7 +49,8 @@ func (opts *addOptions) checkLimits(p *localstate.Plane, keys []wire.Signer) err
 	}
 	for _, key := range list.Keys() {
 		if key.Comment == opts.Name && !isLimited(key.Signer) {
-			return fault.Usagef("a limited key cannot log in as %s, who also has a key with full access", opts.Name).WithSteps(remedy.Fix("add the limited key under a separate name"))
+			return fault.Usagef("a limited key cannot log in as %s, who also has a key with full access", opts.Name).
+				WithSteps(remedy.Fix("add the limited key under a separate name"))
 		}
 	}
 	return p.Team().Mode().RequireUpgraded("--invite for a limited key")
@@ -119,7 +120,8 @@ func (opts *addOptions) keysWithNewEnd(c *factory.Call) ([]wire.Signer, error) {
 	if opts.keyFile != "" {
 		key, found := signerfile.Find(own, strings.TrimSuffix(opts.keyFile, "="))
 		if !found {
-			return nil, fault.Usagef("cannot change the expiry: user %s has no expiring key %s", opts.Name, opts.keyFile).WithSteps(remedy.Look("to list the keys", "team", "status"))
+			return nil, fault.Usagef("cannot change the expiry: user %s has no expiring key %s", opts.Name, opts.keyFile).
+				WithSteps(remedy.Look("to list the keys", "team", "status"))
 		}
 		own = []wire.Signer{key}
 	}

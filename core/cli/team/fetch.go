@@ -82,7 +82,9 @@ func (f *fetch) fromDepot(ctx context.Context, signKey string) error {
 	}
 	key := factory.TeamSession(f.env.Call, f.plane, signKey).Key
 	defer key.Close()
-	return f.keepNewLists(client.TeamChain(ctx, f.inForce.Head.Team, func(message []byte) ([]byte, error) { return key.Sign(message, wire.NamespaceDepotTeam) }))
+	return f.keepNewLists(client.TeamChain(ctx, f.inForce.Head.Team, func(message []byte) ([]byte, error) {
+		return key.Sign(message, wire.NamespaceDepotTeam)
+	}))
 }
 
 func (f *fetch) fromMachines(ctx context.Context) error {

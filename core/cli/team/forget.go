@@ -138,8 +138,9 @@ func forgottenDir(c *factory.Call, typed string) (string, error) {
 		choice, err = p.Membership().Choice()
 	}
 	if errors.Is(err, localstate.ErrNoPlane) || (err == nil && choice.Dir == "") {
-		return "", fault.New(fault.NotFound, "no_team", "no team is selected on this workstation").WithSteps(remedy.Remove("if you selected one with FLEET_TEAM, run", "team", "forget", "DIR").
-			Destroying("this workstation's record of the team").WithPlaceholder())
+		return "", fault.New(fault.NotFound, "no_team", "no team is selected on this workstation").
+			WithSteps(remedy.Remove("if you selected one with FLEET_TEAM, run", "team", "forget", "DIR").
+				Destroying("this workstation's record of the team").WithPlaceholder())
 	}
 	return choice.Dir, err
 }

@@ -39,22 +39,26 @@ func printRemains(out *command.Text, remains team.Remains) {
 		}
 		switch {
 		case key.Plane == key.Person && key.IsMember:
-			out.Printf("%s's key %s can still log in to the plane; run: fleet team rm %s\n", key.Person, key.Fingerprint, command.Quote(key.Person, "--key", key.Fingerprint))
+			out.Printf("%s's key %s can still log in to the plane; run: fleet team rm %s\n",
+				key.Person, key.Fingerprint, command.Quote(key.Person, "--key", key.Fingerprint))
 		case key.OnlyOwner:
 			out.Printf("%s's key %s can still log in to the plane, as its only owner; as root on the plane's host, run:\n", key.Person, key.Fingerprint)
 			out.Printf("  runuser -u fleet -- planed recover-owner --data /var/lib/fleet --owner %s --lock-others\n", command.Quote(key.Plane))
 		case key.Plane != "":
-			out.Printf("%s's key %s can still log in to the plane; as an owner, run: fleet person lock %s\n", key.Person, key.Fingerprint, command.Quote(key.Plane))
+			out.Printf("%s's key %s can still log in to the plane; as an owner, run: fleet person lock %s\n",
+				key.Person, key.Fingerprint, command.Quote(key.Plane))
 		}
 	}
 	for _, key := range remains.Unexplained {
 		out.Printf("the signer %s is not in the member list, but is accepted by: %s\n", key.Fingerprint, strings.Join(key.Machines, ", "))
 	}
 	if len(remains.Unexplained) > 0 {
-		out.Printf("  remove such signers with fleet team sync --exact, or keep one: fleet team sync --keep %s\n", command.Quote(remains.Unexplained[0].Fingerprint))
+		out.Printf("  remove such signers with fleet team sync --exact, or keep one: fleet team sync --keep %s\n",
+			command.Quote(remains.Unexplained[0].Fingerprint))
 	}
 	if len(remains.OtherSide) > 0 {
-		out.Printf("these machines have a later member list, are on another side of a fork, or are in another team: %s\n", strings.Join(remains.OtherSide, ", "))
+		out.Printf("these machines have a later member list, are on another side of a fork, or are in another team: %s\n",
+			strings.Join(remains.OtherSide, ", "))
 		out.Printf("  update your copy of the directory; for a fork, run: fleet team merge\n")
 		out.Printf("  if that list was lost in a restore, do not merge; the administrator who signed it must run: fleet team save --all\n")
 	}

@@ -108,7 +108,8 @@ func (opts *replaceKeyOptions) plan(c *factory.Call) (*keyReplacement, error) {
 	}
 	byAdmin := remedy.Fix("with the new public key", "team", "replace-key", "FILE", "--old", r.Old, "--invite", team.NewInviteFile(r.Member)).WithPlaceholder()
 	if own, _ := teamlist.FindKey(v.List.Keys(), p.Login().Key()); !own.Admin {
-		return nil, fault.New(fault.Refused, "not_an_admin", "only an administrator can remove a key from the member list").WithSteps(byAdmin.By("an administrator"))
+		return nil, fault.New(fault.Refused, "not_an_admin", "only an administrator can remove a key from the member list").
+			WithSteps(byAdmin.By("an administrator"))
 	}
 	if opts.invite == "" && r.Member != v.SignerName(p.Login().Key()) {
 		return nil, fault.Usagef("cannot replace the key: its owner %s needs an invitation", r.Member).WithSteps(byAdmin)

@@ -123,12 +123,14 @@ func (r *restoredServer) read(ctx context.Context, login *people.Login) (err err
 	}
 	p, err := f.Selection().Open(ctx, f.Dirs)
 	if err != nil {
-		return fault.Of(err).WithSteps(remedy.Fix("a restore invitation must be used on a workstation that has already used the team")).AddSteps(remedy.FromText(wire.RestoredHint)...)
+		return fault.Of(err).WithSteps(remedy.Fix("a restore invitation must be used on a workstation that has already used the team")).
+			AddSteps(remedy.FromText(wire.RestoredHint)...)
 	}
 	if url := r.invited.Servers.Plane; url != p.URL() {
 		return fault.Usagef("the restored plane is %s, but this workstation uses %s", url, p.URL()).
 			WithSteps(
-				remedy.Fix("if the plane has moved since the backup, repeat the restore on the server with --url "+p.URL()+", and with --depot-url if the depot has moved too"),
+				remedy.Fix("if the plane has moved since the backup, repeat the restore on the server with --url "+
+					p.URL()+", and with --depot-url if the depot has moved too"),
 				remedy.Fix("otherwise choose the plane with --plane"),
 			)
 	}
@@ -260,7 +262,8 @@ func (r *restoredServer) sendList(ctx context.Context) error {
 	v := r.plane.Team()
 	state, err := r.depot.TeamState(ctx, v.List.Team)
 	if err == nil && v.Mode().HasChain() && state.List != string(v.Chain.Pin) {
-		return fault.New(fault.Refused, "depot_refused", "the depot did not accept the member list, so the restored server stays closed").WithSteps(remedy.Look("for details", "team", "status"))
+		return fault.New(fault.Refused, "depot_refused", "the depot did not accept the member list, so the restored server stays closed").
+			WithSteps(remedy.Look("for details", "team", "status"))
 	}
 	return localstate.DepotFault(err)
 }

@@ -153,7 +153,8 @@ func (r *restoredServer) settleOwnList(ctx context.Context) error {
 // machines' reports.
 func (r *restoredServer) limitsOfReplacement() (limits []string) {
 	if names := r.witnesses.Doubtful(r.plane.Team().People); len(names) > 0 {
-		limits = append(limits, "cannot tell from the machines whether the change removed "+strings.Join(names, ", ")+"; they keep their access until you run fleet team rm")
+		limits = append(limits, "cannot tell from the machines whether the change removed "+
+			strings.Join(names, ", ")+"; they keep their access until you run fleet team rm")
 	}
 	if len(r.witnesses.Dropped) > 0 {
 		limits = append(limits, "the replayed removal keeps everything that the key signed, even if the original removal used --distrust")
@@ -187,7 +188,8 @@ func (r *restoredServer) checkMachinesBack() error {
 	if len(missing) == 0 || r.accepts(riskAbsentMachines) {
 		return nil
 	}
-	return fault.New(fault.NotYet, "machines_not_back", "these machines have not checked in since the restore, and may know of a removal that this workstation missed: %s", phrase.Names(missing)).
+	return fault.New(fault.NotYet, "machines_not_back",
+		"these machines have not checked in since the restore, and may know of a removal that this workstation missed: %s", phrase.Names(missing)).
 		WithSteps(
 			remedy.Fix(staysClosed+"; try again in a few minutes"),
 			r.accepting(riskAbsentMachines, "if you are sure that nobody has changed the team since your last command, run"),

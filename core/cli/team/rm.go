@@ -98,7 +98,8 @@ func runRemove(ctx context.Context, e *installenv.Env, c *factory.Call, opts *re
 	// A version's date comes only from its signer and the depot, and an attacker with a stolen laptop may control both.
 	// So fleet cannot tell which versions predate the theft.
 	if opts.keepReleases && opts.Distrust {
-		return fault.Usagef("cannot use --keep-releases with --distrust").WithSteps(remedy.Fix("an attacker can backdate a version; after the removal, publish each release again with new secrets"))
+		return fault.Usagef("cannot use --keep-releases with --distrust").
+			WithSteps(remedy.Fix("an attacker can backdate a version; after the removal, publish each release again with new secrets"))
 	}
 	if opts.Since, err = planeops.ParseSince(opts.since, time.Now()); err != nil {
 		return err
@@ -207,7 +208,8 @@ const disconnectScript = `pkill -f "^sshd.*: $(id -un)(@| *$)"; [ $? -le 1 ]`
 // agent runs as root.
 func (r *removeOptions) noteSudo(c *command.Call, p *localstate.Plane) {
 	if slices.ContainsFunc(planeops.KnownLinks(p), localstate.Link.Sudo) {
-		r.toDo(c).Notef("Remove %s's accounts or sudo rules on the servers. Until then, %[1]s may still have root access there, including through fleet exec.", r.Name)
+		r.toDo(c).Notef("Remove %s's accounts or sudo rules on the servers. Until then, %[1]s may still have root access there, including through fleet exec.",
+			r.Name)
 	}
 }
 
@@ -231,7 +233,8 @@ func noteLeft(c *command.Call, v *teamdir.View, opts *removeOptions, wasConfined
 	case wasConfined:
 		c.Notef("%sChanges that %s's commands made on the machines are not undone.", commitFirst(v), opts.Name)
 	default:
-		c.Notef("%sExisting SSH connections stay open, including %s's. If the team shares the agent's account, this closes all logins to it:", commitFirst(v), opts.Name)
+		c.Notef("%sExisting SSH connections stay open, including %s's. If the team shares the agent's account, this closes all logins to it:",
+			commitFirst(v), opts.Name)
 		c.Notef("  fleet run --all -- sh -c %s", command.Quote(disconnectScript))
 		c.Notef("Shells and commands keep running. To list them: fleet sessions --all --running")
 		c.Notef("fleet cannot remove what a member with full access may have left on a machine: other accounts, programs, other keys in authorized_keys, and secrets they know.")

@@ -119,7 +119,8 @@ func (r *removeOptions) removeKeys(ctx context.Context, c *command.Call, p *loca
 		return nil
 	}
 	r.inDoubt = true
-	r.toDo(c).Notef("the user %s was not locked at the plane, because no key identifies them as %s; if they are the same user, run: fleet person lock %s", person.Name, r.Name, command.Quote(person.Name))
+	r.toDo(c).Notef("the user %s was not locked at the plane, because no key identifies them as %s; if they are the same user, run: fleet person lock %s",
+		person.Name, r.Name, command.Quote(person.Name))
 	if len(keys) == 0 && len(person.Keys) > 0 {
 		r.toDo(c).Notef("  otherwise: fleet team sync --keep %s", command.Quote(person.Keys[0].Fingerprint))
 	}

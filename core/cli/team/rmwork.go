@@ -69,7 +69,8 @@ func (w *leftWork) findOrders(ctx context.Context, client *batchcmd.Client, keys
 		}
 	}
 	if records.Failed() {
-		client.Call.Notef("without the batch records, fleet cannot cancel a colleague's retry of the removed member's orders; only older agents would still run it")
+		client.Call.Notef(
+			"without the batch records, fleet cannot cancel a colleague's retry of the removed member's orders; only older agents would still run it")
 	}
 	return nil
 }

@@ -111,7 +111,8 @@ func printTeam(c *factory.Call, p *localstate.Plane, next string) error {
 }
 
 func (doc teamDoc) summary() string {
-	return fmt.Sprintf("%s: list %d, %s, %s", doc.Dir, doc.List, phrase.Count(len(doc.People), "member", "members"), phrase.Count(doc.Machines, "machine", "machines"))
+	return fmt.Sprintf("%s: list %d, %s, %s", doc.Dir, doc.List,
+		phrase.Count(len(doc.People), "member", "members"), phrase.Count(doc.Machines, "machine", "machines"))
 }
 
 func (doc teamDoc) noteUnconfirmed(c *command.Call) {

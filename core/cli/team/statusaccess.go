@@ -98,7 +98,8 @@ func printGaps(out *command.Text, a team.Access) {
 		out.Printf("these replacements do not have %s's key: %s; once they have joined, run: %s\n", a.Name, foldNames(a.Replacements), a.Regrant)
 	}
 	if len(a.OlderAgents) > 0 {
-		out.Printf("these agents are too old for %s's limits, and refuse all orders from the key; run: fleet update --or-order %s\n", a.Name, command.Quote(nameset.Fold(a.OlderAgents)...))
+		out.Printf("these agents are too old for %s's limits, and refuse all orders from the key; run: fleet update --or-order %s\n",
+			a.Name, command.Quote(nameset.Fold(a.OlderAgents)...))
 	}
 	switch {
 	case a.PlaneRole == "":

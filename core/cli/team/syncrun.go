@@ -95,7 +95,8 @@ func (opts *syncOptions) Run(ctx context.Context, e *installenv.Env, p *localsta
 	canContinue := !s.begun && !machines.DryRun && ctx.Err() == nil
 	if f := fault.Of(err); f != nil && f.Exit == fault.Unreachable && canContinue {
 		s.withoutPlane(ctx)
-		return fault.New(f.Exit, f.Code, "no orders were queued for the machines that SSH cannot reach: %w", err).WithSteps(remedy.Fix("when the plane is back, run the command again"))
+		return fault.New(f.Exit, f.Code, "no orders were queued for the machines that SSH cannot reach: %w", err).
+			WithSteps(remedy.Fix("when the plane is back, run the command again"))
 	}
 	s.noteUnstored()
 	if s.depotErr != nil && ctx.Err() == nil {
@@ -218,7 +219,8 @@ func (s *syncRun) needsBareList(ctx context.Context, client *depot.BuiltIn) (boo
 	case err != nil:
 		return false, err
 	}
-	return false, fault.New(fault.Refused, "team_list_older", "it has a different member list, and this workstation has no list to replace it with").WithSteps(remedy.Look("for details", "team", "status"))
+	return false, fault.New(fault.Refused, "team_list_older", "it has a different member list, and this workstation has no list to replace it with").
+		WithSteps(remedy.Look("for details", "team", "status"))
 }
 
 // syncRun is one run of fleet team sync. It implements agentmaint.Change and all its optional interfaces. It sends the
@@ -317,7 +319,8 @@ func (s *syncRun) overLink(ctx context.Context, link localstate.Link) (fanout.Ou
 		if _, err := s.overSSHWithOlderAgent(ctx, link); err != nil && fault.CodeOf(err) != tooold.CodeAgent {
 			return fanout.Outcome{}, err
 		}
-		return fanout.Outcome{}, agentmaint.AgentTooOld(link, "for a team with this many member lists; fleet only added the members with full access and removed the former keys")
+		return fanout.Outcome{}, agentmaint.AgentTooOld(link,
+			"for a team with this many member lists; fleet only added the members with full access and removed the former keys")
 	}
 	if err != nil {
 		return fanout.Outcome{}, err

@@ -114,7 +114,8 @@ func (opts *useOptions) run(ctx context.Context, c *factory.Call) error {
 	switch _, key := v.Holder(p.Login().Key()); {
 	case p.Login().Key() == "":
 	case key == nil:
-		next = "Your key " + p.Login().Key() + " is not in the team, so machines refuse your orders. Ask an administrator to add it, and then run this command again."
+		next = "Your key " + p.Login().Key() +
+			" is not in the team, so machines refuse your orders. Ask an administrator to add it, and then run this command again."
 	case !key.Limited && !v.Behind && !v.WithholdsList():
 		if err := team.AddComputer(ctx, factory.TeamSession(c, p, "")); err != nil {
 			return err

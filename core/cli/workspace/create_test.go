@@ -22,7 +22,12 @@ func TestRepositoriesGetDirectories(t *testing.T) {
 		{nil, "", nil},
 		{[]string{"https://git.example/a.git"}, "", []wire.WorkspaceRepo{repo("https://git.example/a.git", "", "")}},
 		{[]string{"git@git.example:team/a.git", "git@git.example:b", "/srv/c/.git", "ssh://git@git.example:22/d/"}, "task",
-			[]wire.WorkspaceRepo{repo("git@git.example:team/a.git", "task", ""), repo("git@git.example:b", "task", "b"), repo("/srv/c/.git", "task", "c"), repo("ssh://git@git.example:22/d/", "task", "d")}},
+			[]wire.WorkspaceRepo{
+				repo("git@git.example:team/a.git", "task", ""),
+				repo("git@git.example:b", "task", "b"),
+				repo("/srv/c/.git", "task", "c"),
+				repo("ssh://git@git.example:22/d/", "task", "d"),
+			}},
 		{[]string{"u/a#one", "u/a#two/x", "u/b#three", "u/b"}, "main",
 			[]wire.WorkspaceRepo{repo("u/a", "one", ""), repo("u/a", "two/x", "a-two-x"), repo("u/b", "three", "b-three"), repo("u/b", "main", "b-main")}},
 	} {

@@ -149,7 +149,8 @@ func (c *Client) begin(ctx context.Context, req wire.SessionRequest, f *follower
 				return "", nil, ErrNotBegun
 			}
 			return id, nil, ErrUnknown
-		case id == "", errors.As(err, &refused) && refused.Detail.Code != wire.CodeCannotTell && (said == "" || refused.Status != http.StatusServiceUnavailable):
+		case id == "", errors.As(err, &refused) && refused.Detail.Code != wire.CodeCannotTell &&
+			(said == "" || refused.Status != http.StatusServiceUnavailable):
 			return "", nil, err
 		case f.back.patience < 0, known != nil && known.Exit == fault.Refused: // another attempt would not help, for example because a person stopped the agent
 			return id, nil, err

@@ -160,7 +160,8 @@ func TestClientWithInputGetsExitCodeOfEndedSession(t *testing.T) { // R34
 			return
 		}
 		nc.Write(frame.AppendJSON(nil, frame.Attached, frame.AttachedAnswer{Session: "s_1", State: wire.SessionExited, End: 7}))
-		nc.Write(frame.AppendJSON(frame.AppendData(nil, frame.Stdout, 4, []byte("two")), frame.Exit, frame.ExitStatus{End: 7, SessionExit: wire.SessionExit{Code: 3}}))
+		nc.Write(frame.AppendJSON(frame.AppendData(nil, frame.Stdout, 4, []byte("two")),
+			frame.Exit, frame.ExitStatus{End: 7, SessionExit: wire.SessionExit{Code: 3}}))
 	})
 	var out bytes.Buffer
 	in, typed := io.Pipe()
@@ -200,7 +201,8 @@ func TestRunSendsInputThatFormerProcessDidNotSend(t *testing.T) { // R34
 		nc.Write([]byte(upgraded + wire.HeaderFirst + ": 0\r\n\r\n"))
 		r := frame.NewReader(nc)
 		r.Next()
-		nc.Write(frame.AppendOffset(frame.AppendJSON(nil, frame.Attached, frame.AttachedAnswer{State: wire.SessionRunning, Input: true, Stdin: received}), frame.StdinAck, taken))
+		nc.Write(frame.AppendOffset(frame.AppendJSON(nil, frame.Attached,
+			frame.AttachedAnswer{State: wire.SessionRunning, Input: true, Stdin: received}), frame.StdinAck, taken))
 		for {
 			kind, p, err := r.Next()
 			if err != nil {

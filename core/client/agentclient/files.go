@@ -240,7 +240,8 @@ func (c *Client) Write(ctx context.Context, p string, how Put, r io.Reader) (*wi
 	defer resp.Body.Close()
 	var i wire.FileInfo
 	if err := json.NewDecoder(io.LimitReader(steady(resp.Body), maxLine)).Decode(&i); err != nil {
-		return nil, fault.New(fault.Unreachable, "agent_unreachable", "the agent's response is incomplete, so the file may or may not have been written: %w", err)
+		return nil, fault.New(fault.Unreachable, "agent_unreachable",
+			"the agent's response is incomplete, so the file may or may not have been written: %w", err)
 	}
 	return &i, nil
 }
@@ -326,7 +327,9 @@ func (c *Client) requestWith(ctx context.Context, method, path string, header ht
 	}
 }
 
-func (c *Client) sendWith(ctx context.Context, method, path string, header http.Header, token secret.Text, body io.Reader, trailer http.Header) (*http.Response, error) {
+func (c *Client) sendWith(
+	ctx context.Context, method, path string, header http.Header, token secret.Text, body io.Reader, trailer http.Header,
+) (*http.Response, error) {
 	req, err := http.NewRequestWithContext(ctx, method, "http://agent"+path, body)
 	if err != nil {
 		return nil, err

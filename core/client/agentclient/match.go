@@ -13,7 +13,8 @@ func Match(id wire.Identity, machine string, uid int) error {
 	case uid >= 0 && id.UID != uid:
 		return fault.New(fault.Refused, "account_mismatch", "the agent runs as uid %d, but SSH logged in as uid %d", id.UID, uid)
 	case id.Credential == wire.CredentialRevoked:
-		return fault.New(fault.Refused, wire.CodeRevoked, "the machine was deleted from the plane").WithHint("to admit the machine again, run fleet install HOST")
+		return fault.New(fault.Refused, wire.CodeRevoked, "the machine was deleted from the plane").
+			WithHint("to admit the machine again, run fleet install HOST")
 	case id.Row == nil:
 		return fault.New(fault.Refused, "no_row", "the agent has not checked in with the plane yet")
 	case id.Row.Machine != machine:

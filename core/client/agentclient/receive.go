@@ -49,8 +49,10 @@ func (f *follower) serve(ctx context.Context, s *Stream) (*frame.ExitStatus, err
 		f.at = attached.End
 	}
 	if f.at > attached.End {
-		return nil, &finalError{fault.New(fault.NotFound, "output_missing", "cannot start at offset %d: the output of the session ends at offset %d", f.at, attached.End).
-			WithHint("to see all output that still exists, run fleet attach without --from")}
+		return nil, &finalError{
+			fault.New(fault.NotFound, "output_missing", "cannot start at offset %d: the output of the session ends at offset %d", f.at, attached.End).
+				WithHint("to see all output that still exists, run fleet attach without --from"),
+		}
 	}
 	if attached.State != wire.SessionExited && f.input.forgotten(attached.Stdin) { // a session that has ended needs no input
 		return nil, &finalError{fault.New(fault.Failure, CodeInputLost, "the session missed some input, and fleet can no longer resend it")}
@@ -205,7 +207,8 @@ func (f *follower) receive(s *Stream, up *uplink, ackEvery int64) (*frame.ExitSt
 				return nil, &finalError{frame.ErrMalformed}
 			}
 			if f.Contiguous && (f.gotOutput || !f.joins) {
-				return nil, &finalError{fault.New(fault.Failure, "output_missing", "the machine has deleted the next %d bytes of output, so the output ends here", to-from).
+				return nil, &finalError{fault.New(fault.Failure, "output_missing",
+					"the machine has deleted the next %d bytes of output, so the output ends here", to-from).
 					WithHint("to see the rest, run: fleet attach %s %s", cmp.Or(f.Machine, "MACHINE"), s.Session)}
 			}
 			if f.Lost != nil {

@@ -32,7 +32,9 @@ type upgradeTo struct {
 //
 // If ctx ends before the response arrives, or if the response takes longer than "wait", ask closes the
 // connection, because SSH channels have no deadlines. After the response, ctx no longer matters.
-func (c *Client) ask(ctx context.Context, method, path string, token secret.Text, body []byte, upgrade upgradeTo, wait time.Duration) (_ *http.Response, err error) {
+func (c *Client) ask(
+	ctx context.Context, method, path string, token secret.Text, body []byte, upgrade upgradeTo, wait time.Duration,
+) (_ *http.Response, err error) {
 	nc, err := c.dialer.Dial(ctx)
 	if err != nil {
 		return nil, err

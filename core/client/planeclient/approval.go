@@ -86,7 +86,8 @@ func AwaitApproval(ctx context.Context, p Approver, r ApprovalRequest) (wire.Enr
 			}
 		case ctx.Err() != nil:
 		case errors.As(err, &f) && f.Code == wire.CodeUnauthorized && failed:
-			return wire.EnrollPollAnswer{}, errOver.WithHint("a response from the plane was lost; run this command again and approve the new code, even if the machine was already approved")
+			return wire.EnrollPollAnswer{}, errOver.WithHint(
+				"a response from the plane was lost; run this command again and approve the new code, even if the machine was already approved")
 		case errors.As(err, &f) && f.Code == wire.CodeUnauthorized:
 			return wire.EnrollPollAnswer{}, errOver
 		default:

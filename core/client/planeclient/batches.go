@@ -79,7 +79,8 @@ func (c *Client) SubmitBatch(ctx context.Context, s *wire.BatchSubmission) (Unve
 	if err != nil {
 		return Unverified[[]wire.OrderResult]{}, c.withoutBatches(err)
 	}
-	return Unverified[[]wire.OrderResult]{answer.Results}, c.checkResults(answer.Results, len(s.Orders), func(i int) (string, string) { return s.Orders[i].Machine, s.Orders[i].ID })
+	return Unverified[[]wire.OrderResult]{answer.Results}, c.checkResults(answer.Results,
+		len(s.Orders), func(i int) (string, string) { return s.Orders[i].Machine, s.Orders[i].ID })
 }
 
 // SubmitStops sends at most wire.MaxBatchPart stops, and returns one result for each.
@@ -88,7 +89,9 @@ func (c *Client) SubmitStops(ctx context.Context, stops []wire.SealedStop) (Unve
 	if err != nil {
 		return Unverified[[]wire.OrderResult]{}, c.withoutBatches(err)
 	}
-	return Unverified[[]wire.OrderResult]{answer.Results}, c.checkResults(answer.Results, len(stops), func(i int) (string, string) { return stops[i].Machine, stops[i].Order })
+	return Unverified[[]wire.OrderResult]{answer.Results}, c.checkResults(answer.Results, len(stops), func(i int) (string, string) {
+		return stops[i].Machine, stops[i].Order
+	})
 }
 
 // ResultError returns the error of one order of a request, or nil. It is the error that a request for that order alone

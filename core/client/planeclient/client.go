@@ -280,7 +280,8 @@ func (c *Client) accept(resp *http.Response) error {
 		return c.notAPlane(resp)
 	}
 	if e := resp.Header.Get("Content-Encoding"); e != "" && e != "identity" {
-		return fault.New(fault.Unreachable, "not_a_plane", "the server at %s compressed its response with an encoding that fleet did not request (%.20s)", c.url, e).
+		return fault.New(fault.Unreachable, "not_a_plane",
+			"the server at %s compressed its response with an encoding that fleet did not request (%.20s)", c.url, e).
 			WithHint("the plane only compresses lists, and only with gzip; check for a proxy between this host and the plane")
 	}
 	if resp.StatusCode == http.StatusOK {
@@ -373,7 +374,8 @@ func (c *Client) unreachable(err error) error {
 		e.Hint = "the certificate is for another host name; use the URL that was given to planed init"
 	case errors.As(err, &invalid) && invalid.Reason == x509.Expired:
 		e.Code = "plane_untrusted"
-		e.Hint = "the local clock reads " + printable.Time(time.Now()) + "; if that is wrong, correct it; otherwise ask the plane's operator to check its clock and certificate"
+		e.Hint = "the local clock reads " + printable.Time(time.Now()) +
+			"; if that is wrong, correct it; otherwise ask the plane's operator to check its clock and certificate"
 	}
 	return e
 }

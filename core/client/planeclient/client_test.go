@@ -115,7 +115,9 @@ func TestRefusalsHaveExitCodes(t *testing.T) {
 		w.Header().Set("Content-Type", "application/json")
 		w.Header().Set("Retry-After", "7")
 		w.WriteHeader(status)
-		fmt.Fprintf(w, `{"error":{"code":%q,"message":%q,"deleted":{"machine":"m_x","name":"web","at":"2026-01-02T03:04:05Z","by":"person:dana","last_presented":null}}}`, detail.Code, detail.Message)
+		fmt.Fprintf(w,
+			`{"error":{"code":%q,"message":%q,"deleted":{"machine":"m_x","name":"web","at":"2026-01-02T03:04:05Z","by":"person:dana","last_presented":null}}}`,
+			detail.Code, detail.Message)
 	})
 	for _, tt := range []struct {
 		status int
@@ -127,7 +129,8 @@ func TestRefusalsHaveExitCodes(t *testing.T) {
 		{403, "forbidden", fault.Refused, "because"},
 		{404, "not_found", fault.NotFound, "because"},
 		{409, "conflict", fault.Refused, "because"},
-		{410, "deleted", fault.NotFound, "web (m_x) was deleted at " + time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC).Local().Format(time.DateTime) + " by person:dana; its credential was never used"},
+		{410, "deleted", fault.NotFound, "web (m_x) was deleted at " +
+			time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC).Local().Format(time.DateTime) + " by person:dana; its credential was never used"},
 		{400, "bad_request", fault.Usage, "because"},
 		{429, "busy", fault.Unreachable, "because"},
 		{503, "busy", fault.Unreachable, "because"},

@@ -69,7 +69,10 @@ func TestConnectionStaysOpenAfterList(t *testing.T) {
 	}
 	defer c.Close()
 	for range 2 {
-		if err := decodeRows(t.Context(), c, wire.PathMachines, "machines", new(wire.Machines), func(wire.Machine, int) error { read <- struct{}{}; return nil }); err != nil {
+		if err := decodeRows(t.Context(), c, wire.PathMachines, "machines", new(wire.Machines), func(wire.Machine, int) error {
+			read <- struct{}{}
+			return nil
+		}); err != nil {
 			t.Fatal(err)
 		}
 	}

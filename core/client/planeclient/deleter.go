@@ -64,6 +64,7 @@ func (d *Deleter) send(ctx context.Context, group *deletions) {
 	d.mu.Unlock()
 	if group.err = ctx.Err(); group.err == nil {
 		// An interrupt does not cancel the request, so that fleet can still report which machines were deleted.
-		group.answer, group.err = request[wire.Deletions](context.WithoutCancel(ctx), d.client, "POST", wire.PathDeletions, wire.DeletionsRequest{Machines: group.ids})
+		group.answer, group.err = request[wire.Deletions](context.WithoutCancel(ctx),
+			d.client, "POST", wire.PathDeletions, wire.DeletionsRequest{Machines: group.ids})
 	}
 }

@@ -35,7 +35,10 @@ func (c *Client) NamesAndIDs(ctx context.Context, f wire.MachineFilter) (all []w
 	memory := 0
 	_, err = c.EachMachine(ctx, f, func(m wire.Machine, _ int) error {
 		memory += 128 + len(m.Name)
-		all = append(all, wire.MachinePlace{Name: strings.Clone(m.Name), ID: strings.Clone(m.ID)}) // clone the strings, so that they do not keep the whole JSON row in memory
+		all = append(all, wire.MachinePlace{
+			Name: strings.Clone(m.Name),
+			ID:   strings.Clone(m.ID),
+		}) // clone the strings, so that they do not keep the whole JSON row in memory
 		return checkMemory(memory, selectFewer)
 	})
 	return all, err

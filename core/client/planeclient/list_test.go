@@ -13,7 +13,10 @@ import (
 
 func TestPagesMustMakeProgress(t *testing.T) {
 	for _, next := range []string{"web/" + oneID, "nonsense"} {
-		c := &Client{url: "https://plane", http: &http.Client{Transport: answering(fmt.Sprintf(`{"schema":%q,"paged":true,"machines":[],"next":%q}`, wire.SchemaMachines, next))}}
+		c := &Client{
+			url:  "https://plane",
+			http: &http.Client{Transport: answering(fmt.Sprintf(`{"schema":%q,"paged":true,"machines":[],"next":%q}`, wire.SchemaMachines, next))},
+		}
 		if _, err := c.Machines(t.Context(), wire.MachineFilter{}); err == nil || fault.Of(err).Code != "not_a_plane" {
 			t.Errorf(`%s: Machines: got %v, want an error with code "not_a_plane"`, next, err)
 		}

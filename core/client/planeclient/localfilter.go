@@ -50,7 +50,8 @@ func (l *localFilter) match(m *wire.Machine) (bool, error) {
 	for _, condition := range l.facts {
 		switch {
 		case mayHide(m.Facts[condition.Key], condition.Value):
-			unknown = fault.New(fault.Usage, "fact_hidden", "cannot tell whether the fact %s of %s is %q, because the plane hides values that look like network addresses",
+			unknown = fault.New(fault.Usage, "fact_hidden",
+				"cannot tell whether the fact %s of %s is %q, because the plane hides values that look like network addresses",
 				condition.Key, cmp.Or(m.Name, m.ID), condition.Value).
 				WithHint("select by a label, or let the machine report the value in another form, such as 2.14.1+0 for 2.14.1.0")
 		case !(wire.Selector{condition}).Match(m.Facts):

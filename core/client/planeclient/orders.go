@@ -47,7 +47,8 @@ func (c *Client) requestOrder(ctx context.Context, method, path string, in any, 
 	var none Unverified[wire.OrderRecord]
 	o, err := request[wire.OrderRecord](ctx, c, method, path, in)
 	if err == nil && (o.Machine != machine || o.ID != id) {
-		return none, fault.New(fault.Unreachable, "not_a_plane", "the response from the plane %s is about order %s of machine %s, not about order %s of machine %s",
+		return none, fault.New(fault.Unreachable, "not_a_plane",
+			"the response from the plane %s is about order %s of machine %s, not about order %s of machine %s",
 			c.url, o.ID, o.Machine, id, machine)
 	}
 	if err != nil {
@@ -63,7 +64,9 @@ func (c *Client) withoutOrders(ctx context.Context, err error) error {
 	if f := fault.Of(err); err == nil || f.Code != wire.CodeNotFound {
 		return err
 	}
-	if _, lerr := c.ordersPage(ctx, wire.OrderFilter{ID: "any"}, func(Unverified[wire.OrderRecord], int) error { return nil }); lerr == nil || fault.Of(lerr).Code != wire.CodeNotFound {
+	if _, lerr := c.ordersPage(ctx, wire.OrderFilter{ID: "any"}, func(Unverified[wire.OrderRecord], int) error {
+		return nil
+	}); lerr == nil || fault.Of(lerr).Code != wire.CodeNotFound {
 		return err
 	}
 	return errNoOrders(c.url)

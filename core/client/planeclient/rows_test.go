@@ -134,7 +134,8 @@ func FuzzRows(f *testing.F) {
 		if err := json.NewDecoder(bytes.NewReader(b)).Decode(&want); err != nil {
 			t.Fatalf("%q is accepted, but %v", b, err)
 		}
-		if m.Schema != want.Schema || bytes.Count(bytes.ToLower(b), []byte(`machines"`)) == 1 && len(want.Machines)+len(got) > 0 && !reflect.DeepEqual(got, want.Machines) {
+		if m.Schema != want.Schema || bytes.Count(bytes.ToLower(b), []byte(`machines"`)) == 1 &&
+			len(want.Machines)+len(got) > 0 && !reflect.DeepEqual(got, want.Machines) {
 			t.Errorf("%q: got %+v, want %+v", b, got, want.Machines)
 		}
 	})

@@ -42,7 +42,8 @@ func FromEnv(getenv func(string) string) Setting {
 
 var defaultPorts = map[string]string{"http": "80", "https": "443", "socks5": "1080", "socks5h": "1080"}
 
-var errURL = errors.New("the proxy's URL must be http://HOST:PORT, https://HOST:PORT or socks5://HOST:PORT; percent-encode (%XX) special characters in the user name and password")
+var errURL = errors.New(
+	"the proxy's URL must be http://HOST:PORT, https://HOST:PORT or socks5://HOST:PORT; percent-encode (%XX) special characters in the user name and password")
 
 // Parse checks the URL of a proxy, and adds the default scheme and port.
 func Parse(text secret.Text) (*url.URL, error) {

@@ -150,7 +150,8 @@ func firstKeys(getenv func(string) string) (keys, error) {
 		return k, err
 	}
 	if p.settings == nil && getenv("AWS_WEB_IDENTITY_TOKEN_FILE") == "" {
-		return k, fmt.Errorf("no credentials for S3: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or the profile %s in %s", p.name, strings.Join(p.files, " or "))
+		return k, fmt.Errorf("no credentials for S3: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or the profile %s in %s",
+			p.name, strings.Join(p.files, " or "))
 	}
 	if p.source != "" && p.settings["role_arn"] == "" { // the library would ignore the role
 		// The text of an error might quote a secret. aws has its own attempt, and can also renew an SSO login.

@@ -107,13 +107,15 @@ func (b *Bucket) LifecycleAdvice(ctx context.Context) (advice []string) {
 	prefixes := []string{b.prefix(), b.kept()}
 	if b.place.Prefix == "" {
 		prefixes = prefixes[:1]
-		advice = append(advice, fmt.Sprintf("this depot cannot store releases because it has no prefix, so a lifecycle rule for old output would delete them too; to use releases, choose s3://%s/fleet", b.place.Bucket))
+		advice = append(advice,
+			fmt.Sprintf("this depot cannot store releases because it has no prefix, so a lifecycle rule for old output would delete them too; to use releases, choose s3://%s/fleet", b.place.Bucket))
 	}
 	rules, err := b.lifecycle(ctx)
 	switch {
 	case b.place.Prefix == "":
 	case err != nil:
-		advice = append(advice, fmt.Sprintf("cannot read the bucket's lifecycle rules: %s; make sure that no rule covers %s, and that this rule exists: %s", err, b.kept(), b.wantedRule()))
+		advice = append(advice, fmt.Sprintf("cannot read the bucket's lifecycle rules: %s; make sure that no rule covers %s, and that this rule exists: %s",
+			err, b.kept(), b.wantedRule()))
 	case !b.expires(ctx, b.prefix()):
 		advice = append(advice, "old output is never deleted; add this lifecycle rule to the bucket: "+b.wantedRule())
 	}

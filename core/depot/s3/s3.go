@@ -133,7 +133,8 @@ func (b *Bucket) Reserve(ctx context.Context, need depot.Need) (depot.Reservatio
 func (b *Bucket) reserve(ctx context.Context, need depot.Need) (*reservation, error) {
 	end := b.keys.expires
 	if need.Files && b.keys.token.Reveal() != "" && end.IsZero() {
-		return nil, fault.New(fault.Refused, "depot_refused", "an order with files must expire before the S3 session token does, but the token's expiry time is unknown").
+		return nil, fault.New(fault.Refused, "depot_refused",
+			"an order with files must expire before the S3 session token does, but the token's expiry time is unknown").
 			WithHint("set AWS_CREDENTIAL_EXPIRATION to the token's expiry time, or use a profile that fetches the token itself")
 	}
 	if !end.IsZero() && time.Now().After(end) {

@@ -187,7 +187,8 @@ func (s shelf) Put(ctx context.Context, _ depot.Reservation, name string, data [
 	}
 	place := s.bucket.place
 	if until.IsZero() && place.Prefix == "" {
-		return fault.New(fault.Refused, "depot_refused", "the depot uses the whole bucket %s, so its lifecycle rule would delete data that the team needs to keep", place.Bucket).
+		return fault.New(fault.Refused, "depot_refused",
+			"the depot uses the whole bucket %s, so its lifecycle rule would delete data that the team needs to keep", place.Bucket).
 			WithHint("choose the bucket again with a prefix, such as s3://%s/fleet, and limit the rule to fleet/", place.Bucket)
 	}
 	if !until.IsZero() {

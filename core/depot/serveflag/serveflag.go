@@ -17,7 +17,8 @@ type Options struct {
 
 // Args returns the arguments that give depotd the same options.
 func (o *Options) Args() []string {
-	return []string{"serve", "--data=" + o.Data, "--listen=" + o.Listen, "--url=" + o.URL, "--signers=" + o.Signers, "--max-gib=" + strconv.FormatInt(o.MaxGiB, 10)}
+	return []string{"serve", "--data=" + o.Data, "--listen=" + o.Listen, "--url=" + o.URL,
+		"--signers=" + o.Signers, "--max-gib=" + strconv.FormatInt(o.MaxGiB, 10)}
 }
 
 // Command returns the command "serve", which calls run().

@@ -153,7 +153,8 @@ func (r *restoration) checkSameKey(content io.Reader) error {
 	}
 	saved, err := io.ReadAll(io.LimitReader(content, int64(len(own))+1))
 	if err == nil && !bytes.Equal(saved, own) {
-		return errors.New("its directory contains a different key; move the directory out of the way, or move only its " + identityFile + " to keep the stored data")
+		return errors.New("its directory contains a different key; move the directory out of the way, or move only its " +
+			identityFile + " to keep the stored data")
 	}
 	return err
 }

@@ -49,7 +49,12 @@ func TestDepotVerifiesChain(t *testing.T) { // R49
 	added, err := teamlist.SignAddition(teamlist.KindKey, signerfile.Of(thief.PublicKey()).Key, first.Digest, memberKey{laptop})
 	must(t, err)
 	flat := func(head *teamlist.Signed, additions ...teamlist.File) signerfile.TeamList {
-		inForce, err := teamlist.Begin(teamlist.Update{First: first.Digest, Head: head.Digest, Lists: []teamlist.File{first.File, head.File}, Additions: additions})
+		inForce, err := teamlist.Begin(teamlist.Update{
+			First:     first.Digest,
+			Head:      head.Digest,
+			Lists:     []teamlist.File{first.File, head.File},
+			Additions: additions,
+		})
 		must(t, err)
 		return inForce.Flat(inForce.ForNewParty())
 	}

@@ -191,7 +191,13 @@ func TestReservationRequiresWriterAndLimits(t *testing.T) { // R37
 
 func TestShelfPathStaysOnShelf(t *testing.T) { // R52
 	id := strings.Repeat("a", 64)
-	for parts, want := range map[[2]string]bool{{id, "a/b"}: true, {id, "../b"}: false, {id, "/b"}: false, {id[1:], "a/b"}: false, {"../" + id[3:], "a/b"}: false} {
+	for parts, want := range map[[2]string]bool{
+		{id, "a/b"}:             true,
+		{id, "../b"}:            false,
+		{id, "/b"}:              false,
+		{id[1:], "a/b"}:         false,
+		{"../" + id[3:], "a/b"}: false,
+	} {
 		r := httptest.NewRequest("GET", "/", nil)
 		r.SetPathValue("id", parts[0])
 		r.SetPathValue("name", parts[1])

@@ -94,7 +94,8 @@ func TestOnlyAdministratorListsTeam(t *testing.T) { // R46
 func TestTeamRequestRequiresFullKey(t *testing.T) { // R46, R49
 	f := newStoredTeam(t)
 	for by, status := range map[ssh.Signer]int{f.member: http.StatusOK, f.job: http.StatusForbidden, f.viewer: http.StatusForbidden} {
-		f.expect(status, "POST", depot.PathTeam+"/"+f.first.Team+"/chain", "", signedBody(t, by, wire.NamespaceDepotTeam, depot.TeamRequest{Pin: f.server.Pin()}))
+		f.expect(status, "POST", depot.PathTeam+"/"+f.first.Team+"/chain", "",
+			signedBody(t, by, wire.NamespaceDepotTeam, depot.TeamRequest{Pin: f.server.Pin()}))
 	}
 }
 

@@ -74,7 +74,9 @@ func (f *fixture) sendNewTeam(admin, job ssh.Signer) string {
 	must(t, err)
 	inForce, err := teamlist.Begin(teamlist.Update{First: first.Digest, Head: first.Digest, Lists: []teamlist.File{first.File}})
 	must(t, err)
-	must(t, f.SendTeam(t.Context(), inForce.Flat(inForce.ForNewParty()).Format(), func(text []byte) ([]byte, error) { return artifact.Sign(text, f.signer, wire.NamespaceDepotTeam) }))
+	must(t, f.SendTeam(t.Context(), inForce.Flat(inForce.ForNewParty()).Format(), func(text []byte) ([]byte, error) {
+		return artifact.Sign(text, f.signer, wire.NamespaceDepotTeam)
+	}))
 	return string(first.Digest)
 }
 

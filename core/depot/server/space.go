@@ -26,7 +26,11 @@ func (s *Server) sharesOf(team *chainedTeam) (shares []depot.Share, _ error) {
 		if !key.Confined() || key.ViewsOnly() || !isLimited(keys, key.Fingerprint) {
 			continue
 		}
-		space := depot.Space{UsedBytes: s.usedBy(key.Fingerprint), LimitBytes: s.store.limit / shareDivisor, FilesLimitBytes: s.store.filesLimit() / shareDivisor}
+		space := depot.Space{
+			UsedBytes:       s.usedBy(key.Fingerprint),
+			LimitBytes:      s.store.limit / shareDivisor,
+			FilesLimitBytes: s.store.filesLimit() / shareDivisor,
+		}
 		shares = append(shares, depot.Share{Key: key.Fingerprint, Space: space})
 	}
 	return shares, err

@@ -33,7 +33,13 @@ func key(t testing.TB) ssh.Signer {
 
 func sample(out string) Build {
 	return Build{OS: "linux", Arch: "amd64", Version: "1.0.0", Out: out,
-		Files: map[string][]byte{Agent: []byte("agent"), Shim: []byte("shim"), Probes: []byte("probes"), Plugins: bytes.Repeat([]byte("p"), 100<<10), Lock: []byte("{}")},
+		Files: map[string][]byte{
+			Agent:   []byte("agent"),
+			Shim:    []byte("shim"),
+			Probes:  []byte("probes"),
+			Plugins: bytes.Repeat([]byte("p"), 100<<10),
+			Lock:    []byte("{}"),
+		},
 		Links: map[string]string{"fleet-probe-host": Plugins}}
 }
 
@@ -138,7 +144,8 @@ func TestFindRefusesUnsignedAndAlteredArtifacts(t *testing.T) { // R3
 	if _, err := Find([]string{"/nonexistent"}, "linux", "amd64", trusted); fault.Of(err).Code != "no_artifact" {
 		t.Errorf(`Find: got %v, want code "no_artifact"`, err)
 	}
-	if _, err := Find(nil, "plan9", "amd64", trusted); fault.Of(err).Exit != fault.Refused || !strings.Contains(err.Error(), "unsupported platform plan9/amd64") {
+	if _, err := Find(nil, "plan9", "amd64", trusted); fault.Of(err).Exit != fault.Refused ||
+		!strings.Contains(err.Error(), "unsupported platform plan9/amd64") {
 		t.Errorf(`Find: got %v, want exit fault.Refused and an error containing "unsupported platform plan9/amd64"`, err)
 	}
 }

@@ -18,7 +18,8 @@ const awkwardURL = `https://plane.example/'$(exit 1) @PIN@`
 func sampleBundle(t testing.TB) (Bundle, []byte) {
 	t.Helper()
 	k, build := key(t), sample(t.TempDir())
-	build.Files[Agent] = []byte("#!/bin/sh\ncase \"$*\" in version | *--help) exit 0; esac\n[ -z \"$INTERRUPT\" ] || kill -INT $PPID\nprintf '<%s>' \"$@\"; exit 4\n")
+	build.Files[Agent] = []byte(
+		"#!/bin/sh\ncase \"$*\" in version | *--help) exit 0; esac\n[ -z \"$INTERRUPT\" ] || kill -INT $PPID\nprintf '<%s>' \"$@\"; exit 4\n")
 	if _, err := build.Write(k); err != nil {
 		t.Fatal(err)
 	}
@@ -55,7 +56,8 @@ func TestOpenBundleAcceptsOnlySignedArtifact(t *testing.T) { // R3
 		"not match the signed manifest": flipped(content),
 		"signature does not match":      bytes.Replace(content, []byte(`"1.0.0"`), []byte(`"9.0.0"`), 1),
 	} {
-		if _, err := readBundle("f", bytes.NewReader(bad), b.ArtifactSigners); err == nil || fault.Of(err).Exit != fault.Refused || !strings.Contains(err.Error(), words) {
+		if _, err := readBundle("f", bytes.NewReader(bad), b.ArtifactSigners); err == nil ||
+			fault.Of(err).Exit != fault.Refused || !strings.Contains(err.Error(), words) {
 			t.Errorf("want a refusal with %q, got %v", words, err)
 		}
 	}

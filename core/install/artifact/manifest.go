@@ -243,7 +243,8 @@ func (m *Manifest) Sums() string {
 
 // Unsupported returns the error for a platform that fleet does not run on.
 func Unsupported(platform string) error {
-	return fault.New(fault.Refused, "unsupported_platform", "unsupported platform %s: fleet runs on linux and darwin, amd64 and arm64, and on linux/arm", platform)
+	return fault.New(fault.Refused, "unsupported_platform",
+		"unsupported platform %s: fleet runs on linux and darwin, amd64 and arm64, and on linux/arm", platform)
 }
 
 // VersionDir returns the directory in which the artifact with this ID is installed on a machine.

@@ -64,7 +64,8 @@ func FindServer(dirs []string, goos, goarch string, signers Signers) (*Artifact,
 	if goos == "linux" && SupportedPlatform(goos, goarch) {
 		hint = "in fleet's source tree, run make server-" + goos + "-" + goarch + "; or " + hint
 	}
-	return nil, fault.New(fault.NotFound, "not_installed", "cannot install planed and depotd: there is no server artifact for %s/%s in %s", goos, goarch, strings.Join(dirs, ", ")).
+	return nil, fault.New(fault.NotFound, "not_installed",
+		"cannot install planed and depotd: there is no server artifact for %s/%s in %s", goos, goarch, strings.Join(dirs, ", ")).
 		WithHint("%s", hint)
 }
 

@@ -142,7 +142,9 @@ func (o options) update(ctx context.Context, open func(string, artifact.Signers)
 	}
 	a, err := open(file, signers)
 	if errors.Is(err, artifact.ErrUntrusted) && o.signedBy == "" {
-		return nil, fault.Of(err).WithHint("this machine trusts the keys in %s; to make it trust the keys in a bundle, verify the bundle's SHA-256 and then run the bundle with sh", o.signers)
+		return nil, fault.Of(err).
+			WithHint("this machine trusts the keys in %s; to make it trust the keys in a bundle, verify the bundle's SHA-256 and then run the bundle with sh",
+				o.signers)
 	}
 	if err != nil {
 		return nil, err

@@ -105,7 +105,8 @@ func (l Launcher) Best(ctx context.Context, managers plugin.Managers, scope stri
 	}
 	for i, c := range all {
 		if c.err != nil {
-			l.Warnf("using the service manager %s, because %s failed: %v; after fixing it, switch by installing again with --service-manager %[2]s", names[best], names[i], c.err)
+			l.Warnf("using the service manager %s, because %s failed: %v; after fixing it, switch by installing again with --service-manager %[2]s",
+				names[best], names[i], c.err)
 		}
 	}
 	return all[best].manager, all[best].found, nil
@@ -190,7 +191,8 @@ func (s *Service) Register(ctx context.Context, version string, before *wire.Ser
 	}
 	registered := s.IsRegisteredAs(before)
 	if registered && before.Unit != rendered.Unit {
-		return r, fault.New(fault.Refused, "service_manager", "the plugin would rename the service %s to %s, but its files cannot be replaced", before.Unit, rendered.Unit).
+		return r, fault.New(fault.Refused, "service_manager",
+			"the plugin would rename the service %s to %s, but its files cannot be replaced", before.Unit, rendered.Unit).
 			WithHint("uninstall the agent, and install it again")
 	}
 	// Create the log directory before writing the service files, because some service managers start a service as

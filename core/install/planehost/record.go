@@ -42,7 +42,8 @@ func OpenRecord(stateDir string, s State) (*Record, error) {
 		return &Record{ID: rand.Text()}, nil
 	}
 	if s.HasPlane && !r.owns(s) {
-		return nil, fault.New(fault.Refused, wire.CodeConflict, "the host already has a plane or depot that was not set up from this workstation; nothing was changed").
+		return nil, fault.New(fault.Refused, wire.CodeConflict,
+			"the host already has a plane or depot that was not set up from this workstation; nothing was changed").
 			WithHint("to use it, log in with an invitation: fleet login --invite-file FILE\nto add another workstation of your own, see: fleet help team add-key\nto upgrade the server, add --upgrade")
 	}
 	return r, nil

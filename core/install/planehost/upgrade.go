@@ -110,7 +110,8 @@ func (in Installation) CheckUpgrade(version string) error {
 			return fault.New(fault.Refused, wire.CodeConflict, "the server runs %s, which is newer than %s; nothing was changed", installed, version).
 				WithHint("upgrade fleet on this workstation")
 		case installed != version && !artifact.Newer(version, installed):
-			return fault.New(fault.Refused, wire.CodeConflict, "cannot tell whether %s is newer than the server's version %q; nothing was changed", version, installed).
+			return fault.New(fault.Refused, wire.CodeConflict,
+				"cannot tell whether %s is newer than the server's version %q; nothing was changed", version, installed).
 				WithHint("to install it anyway, copy planed and depotd to the server, and run there: sudo planed backup --server && sudo ./planed setup")
 		}
 	}

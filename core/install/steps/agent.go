@@ -109,7 +109,8 @@ func (inst *Installation) AwaitCheck(ctx context.Context, after time.Time) (wire
 		case !lost.IsZero() && time.Since(lost) > lostAfter:
 			return id, inst.CredentialLost()
 		case id.Credential == wire.CredentialRevoked:
-			return id, fault.New(fault.Refused, wire.CodeRevoked, "the machine was deleted from the plane").WithHint("to admit it again, run: %s", inst.InstallCommand())
+			return id, fault.New(fault.Refused, wire.CodeRevoked, "the machine was deleted from the plane").
+				WithHint("to admit it again, run: %s", inst.InstallCommand())
 		// Ignore a confirmation that is older than the "after" argument. It may predate this install, so it does not
 		// prove that checks work now (R5).
 		case id.Row != nil && id.Row.Fresh && !id.Row.ConfirmedAt.Before(after):
@@ -128,7 +129,8 @@ func (inst *Installation) AwaitCheck(ctx context.Context, after time.Time) (wire
 			return id, fault.New(fault.NotYet, "no_check", "%s", inst.AgentService().Failure(ctx, "the agent is not responding: "+last.Error()))
 		default:
 			return id, fault.New(fault.NotYet, "no_check", "the agent is running, but cannot check in with the plane: %w", last).
-				WithHint("make sure that the machine can connect to %s, and then run this again; if the machine needs a proxy, use fleet install --proxy URL", inst.planeURL)
+				WithHint("make sure that the machine can connect to %s, and then run this again; if the machine needs a proxy, use fleet install --proxy URL",
+					inst.planeURL)
 		}
 	}
 }

@@ -124,7 +124,11 @@ true`
 func (inst *Installation) ReadState(ctx context.Context) error {
 	var id [16]byte
 	rand.Read(id[:])
-	out, err := inst.Remote.RunOK(ctx, false, hostshell.Script{Args: []string{inst.Dirs.Data}, Input: []byte(hex.EncodeToString(id[:]) + "\n"), Body: installationScript})
+	out, err := inst.Remote.RunOK(ctx, false, hostshell.Script{
+		Args:  []string{inst.Dirs.Data},
+		Input: []byte(hex.EncodeToString(id[:]) + "\n"),
+		Body:  installationScript,
+	})
 	if err != nil {
 		return fmt.Errorf("cannot write the installation ID on the machine: %w", err)
 	}

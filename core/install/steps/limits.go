@@ -75,7 +75,10 @@ func (inst *Installation) removeLimits(ctx context.Context) error {
 
 // removeAsRoot removes a file, and its directory if that is empty.
 func (inst *Installation) removeAsRoot(ctx context.Context, file string) error {
-	if _, err := inst.Remote.RunOK(ctx, true, hostshell.Script{Args: []string{file}, Body: `rm -f -- "$1" && { rmdir -- "${1%/*}" 2>/dev/null || true; }`}); err != nil {
+	if _, err := inst.Remote.RunOK(ctx, true, hostshell.Script{
+		Args: []string{file},
+		Body: `rm -f -- "$1" && { rmdir -- "${1%/*}" 2>/dev/null || true; }`,
+	}); err != nil {
 		return fmt.Errorf("cannot remove %s on the machine: %w", file, err)
 	}
 	return nil

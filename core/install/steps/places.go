@@ -33,7 +33,8 @@ func (s Sites) In(scope string) (agentpath.Dirs, error) {
 }
 
 func errRival(host, data string) error {
-	return fault.New(fault.Refused, "other_host", "the agent in %s is running on another host, %s, that shares this home directory", data, printable.Line(host)).
+	return fault.New(fault.Refused, "other_host",
+		"the agent in %s is running on another host, %s, that shares this home directory", data, printable.Line(host)).
 		WithHint("give each host its own /etc/machine-id, or install with --scope system")
 }
 

@@ -146,7 +146,9 @@ func (inst *Installation) rereadService(ctx context.Context) error {
 
 // applyFromWorkstation runs the step with the workstation's plugin. It returns onMachine if it cannot do better.
 // `warning` is the one that the machine had before an overwrite.
-func (inst *Installation) applyFromWorkstation(ctx context.Context, req ServiceRequest, onMachine ServiceOutcome, warning *wire.Blocker) (ServiceOutcome, error) {
+func (inst *Installation) applyFromWorkstation(
+	ctx context.Context, req ServiceRequest, onMachine ServiceOutcome, warning *wire.Blocker,
+) (ServiceOutcome, error) {
 	if inst.lacksRoot() && !inst.Facts.Sudo {
 		return onMachine, nil
 	}

@@ -295,7 +295,12 @@ func planFiles(old, next []sdk.File, onDisk map[string][]byte, h fileHistory, ov
 
 // outdated returns the warning for a machine that keeps its old files.
 func outdated(why, remedy string) *wire.Blocker {
-	return &wire.Blocker{Code: wire.CodeServiceOutdated, Severity: wire.SeverityWarn, Detail: "the service still uses its old files, because " + why, Remedy: remedy}
+	return &wire.Blocker{
+		Code:     wire.CodeServiceOutdated,
+		Severity: wire.SeverityWarn,
+		Detail:   "the service still uses its old files, because " + why,
+		Remedy:   remedy,
+	}
 }
 
 // Remedies for wire.CodeServiceOutdated.

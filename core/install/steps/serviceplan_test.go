@@ -42,7 +42,8 @@ func TestEditedServiceFileIsNeverReplaced(t *testing.T) { // R4
 		{"dropped by the version", "v1", "v1", "", true, false, "v1"},
 		{"edited and dropped", "mine", "v1", "", true, true, "mine"},
 	} {
-		p := planFiles(unit("v1"), unit(c.next), map[string][]byte{"/unit": []byte(c.onDisk)}, fileHistory{written: hashOf(c.written), ours: hashOf("v1")}, false)
+		p := planFiles(unit("v1"), unit(c.next), map[string][]byte{"/unit": []byte(c.onDisk)},
+			fileHistory{written: hashOf(c.written), ours: hashOf("v1")}, false)
 		if p.differs != c.differs || slices.Contains(p.edited, "/unit") != c.edited || string(p.old[0].Content) != c.restores {
 			t.Errorf("%s: got %+v", c.name, p)
 		}

@@ -20,8 +20,14 @@ func TestVersionMustStayUpForWholePeriod(t *testing.T) {
 		code        string
 		takes       time.Duration
 	}{
-		"steady":               {takes: time.Minute},
-		"restarted":            {from: 8 * time.Second, until: time.Hour, other: wire.AgentStatus{PID: 2, Artifact: "new"}, code: codeVersionEnded, takes: 8 * time.Second},
+		"steady": {takes: time.Minute},
+		"restarted": {
+			from:  8 * time.Second,
+			until: time.Hour,
+			other: wire.AgentStatus{PID: 2, Artifact: "new"},
+			code:  codeVersionEnded,
+			takes: 8 * time.Second,
+		},
 		"replaced":             {until: time.Hour, other: wire.AgentStatus{PID: 1, Artifact: "old"}, code: codeVersionEnded},
 		"slow":                 {from: 55 * time.Second, until: 65 * time.Second, other: down, takes: 65 * time.Second},
 		"gone":                 {from: 59 * time.Second, until: time.Hour, other: down, code: "no_answer", takes: 73 * time.Second},

@@ -74,7 +74,8 @@ func (inst *Installation) Upload(ctx context.Context, art *artifact.Artifact, do
 		return true, "already on the machine", nil
 	}
 	if art.Signature == nil { // the version was intact when the artifact was chosen
-		return false, "", fault.New(fault.Refused, "artifact_altered", "the agent's files on the machine changed while this command was running").WithHint("run the command again")
+		return false, "", fault.New(fault.Refused, "artifact_altered", "the agent's files on the machine changed while this command was running").
+			WithHint("run the command again")
 	}
 	how, err := inst.Send(ctx, art)
 	if err != nil {
@@ -104,7 +105,8 @@ func (inst *Installation) Unpack(ctx context.Context, art *artifact.Artifact) er
 	var nonce [6]byte
 	rand.Read(nonce[:])
 	res, err := inst.Remote.Script(ctx, hostshell.Script{
-		Args: append([]string{path.Join(inst.Dirs.Data, "versions"), art.ID, ArchivePath(inst.Dirs.Data, art), hex.EncodeToString(nonce[:]), art.Manifest.Archive.SHA256},
+		Args: append([]string{path.Join(inst.Dirs.Data, "versions"), art.ID,
+			ArchivePath(inst.Dirs.Data, art), hex.EncodeToString(nonce[:]), art.Manifest.Archive.SHA256},
 			links(art.Manifest)...),
 		Input: []byte(art.Manifest.Sums()),
 		Body: Hashing + rmtree.Shell + `

@@ -36,11 +36,16 @@ func GlobalsOf(c *command.Call) Globals {
 
 func (g *Globals) flags() command.Flags {
 	return command.Flags{
-		command.String(&g.Plane, PlaneFlag, "", "`URL` of the plane, or the host name of a known plane (default: the plane you last logged in to)").Env("FLEET_PLANE").SetOutsideConfig(&g.PlaneGiven),
-		command.String(&g.CAPin, "ca-pin", "", "`sha256:HEX` of the plane's root key, as printed by planed init; use the word system if the plane has a public certificate").Env("FLEET_CA_PIN").SetOnCommandLine(&g.CAPinTyped),
-		command.String(&g.TokenFile, "token-file", "", "private `FILE` with an automation token, to use instead of a login session").Env("FLEET_TOKEN_FILE").SetOutsideConfig(&g.TokenGiven),
+		command.String(&g.Plane, PlaneFlag, "", "`URL` of the plane, or the host name of a known plane (default: the plane you last logged in to)").
+			Env("FLEET_PLANE").SetOutsideConfig(&g.PlaneGiven),
+		command.String(&g.CAPin, "ca-pin", "",
+			"`sha256:HEX` of the plane's root key, as printed by planed init; use the word system if the plane has a public certificate").
+			Env("FLEET_CA_PIN").SetOnCommandLine(&g.CAPinTyped),
+		command.String(&g.TokenFile, "token-file", "", "private `FILE` with an automation token, to use instead of a login session").
+			Env("FLEET_TOKEN_FILE").SetOutsideConfig(&g.TokenGiven),
 		command.String(&g.Team, "team", "", "read the team's directory `DIR` (default: the one set by fleet team use)").Env("FLEET_TEAM"),
-		command.String(&g.TeamPin, "team-pin", "", "confirm a team by the `sha256:HEX` of a recent member list, as printed by fleet team status").Env("FLEET_TEAM_PIN"),
+		command.String(&g.TeamPin, "team-pin", "",
+			"confirm a team by the `sha256:HEX` of a recent member list, as printed by fleet team status").Env("FLEET_TEAM_PIN"),
 		command.String(&g.TeamAdmin, "team-admin", "", "confirm a new team by the `FINGERPRINT` of an administrator's key instead").Env("FLEET_TEAM_ADMIN"),
 		command.StrictFlag(StrictVariable, "apply the rules for scripts; see fleet help strict"),
 		command.NoInputFlag().Env("FLEET_NO_INPUT"),

@@ -13,7 +13,8 @@ type RelayOptions struct {
 // Flags returns the flags that RelayOptionsOf reads.
 func (o *RelayOptions) Flags() command.Flags {
 	return command.Flags{
-		command.Bool(&o.OrDepot, "or-depot", "connect through the depot to machines that have no link; the default in a terminal").Env("FLEET_OR_DEPOT").SetAnywhere(&o.OrDepotSet),
+		command.Bool(&o.OrDepot, "or-depot", "connect through the depot to machines that have no link; the default in a terminal").
+			Env("FLEET_OR_DEPOT").SetAnywhere(&o.OrDepotSet),
 		command.Bool(&o.ViaDepot, "via-depot", "connect through the depot instead of using the machine's link").Env("FLEET_VIA_DEPOT"),
 		command.String(&o.SignKey, "sign-key", "", "request a relayed connection with the SSH key in `FILE` instead of your login key"),
 	}

@@ -27,9 +27,13 @@ func TestUnknownHostSuggestsMachine(t *testing.T) {
 		word, lookedUp string
 		hint           bool
 	}{{"web1", "web1", true}, {"wbe1", "wbe1", true}, {"database", "database", false}, {"web1", "jump", false}, {"web2", "web2", false}} {
-		app := command.App{Name: "fleet", Flags: cmdflags.CommonFlags(), Commands: []*command.Command{{Name: "install", Run: Run(func(_ context.Context, call *Call) error {
-			return ExplainHost(call, c.word, fault.New(fault.Unreachable, "unreachable", "cannot reach: %w", &net.DNSError{Name: c.lookedUp}))
-		})}}}
+		app := command.App{
+			Name:  "fleet",
+			Flags: cmdflags.CommonFlags(),
+			Commands: []*command.Command{{Name: "install", Run: Run(func(_ context.Context, call *Call) error {
+				return ExplainHost(call, c.word, fault.New(fault.Unreachable, "unreachable", "cannot reach: %w", &net.DNSError{Name: c.lookedUp}))
+			})}},
+		}
 		var out strings.Builder
 		exit := app.Main([]string{"fleet", "install"}, command.IO{Stdout: &out, Stderr: &out, Getenv: getenv})
 		if exit != fault.Unreachable || strings.Contains(out.String(), "the machine web1 at dana@h1? If so, use its ID: m_1") != c.hint {

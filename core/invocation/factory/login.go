@@ -119,7 +119,8 @@ func (f *Factory) warnOfIgnoredKey(p *localstate.Plane) {
 		return
 	}
 	if holder, key := p.Team().Holder(f.Identity.variableKey.Fingerprint()); key != nil && key.Limited {
-		f.call.Notef("fleet: warning: acting as %s, although %s contains the key of %s; a job also needs %s", p.Login().Person(), KeyVariable, holder.Name, InviteVariable)
+		f.call.Notef("fleet: warning: acting as %s, although %s contains the key of %s; a job also needs %s",
+			p.Login().Person(), KeyVariable, holder.Name, InviteVariable)
 	}
 }
 
@@ -241,8 +242,10 @@ func explainRefusal(f *fault.Error, p *localstate.Plane, fingerprint string) err
 	case !listed:
 		return f.WithSteps(remedy.Fix("the key " + fingerprint + " is not in the team; an administrator can grant it access with fleet team add"))
 	case key.Expired(time.Now()):
-		return f.WithSteps(remedy.Fix("the key expired at " + key.Limits.Until.Shown() + "; to extend it, an administrator can run").WithLine(team.EndOf(p.Team(), key).ExtendCommand(time.Now().AddDate(0, 1, 0))))
+		return f.WithSteps(remedy.Fix("the key expired at " + key.Limits.Until.Shown() + "; to extend it, an administrator can run").
+			WithLine(team.EndOf(p.Team(), key).ExtendCommand(time.Now().AddDate(0, 1, 0))))
 	default: // the administrator may still have the file of the first invitation
-		return f.WithSteps(remedy.Fix("the team may have revoked your access; if not, an administrator can run", "team", "add", key.Comment, "--invite", key.Comment+"-"+time.Now().Format(time.DateOnly)+".invite"))
+		return f.WithSteps(remedy.Fix("the team may have revoked your access; if not, an administrator can run",
+			"team", "add", key.Comment, "--invite", key.Comment+"-"+time.Now().Format(time.DateOnly)+".invite"))
 	}
 }

@@ -117,7 +117,8 @@ func (f *Factory) noteMove(p *localstate.Plane) {
 		urls, _ := p.URLs() // without them, the note may be needless
 		hasLeftURL := !sameURL && slices.Contains(urls.Known, v.Settings.Plane)
 		if !hasLeftURL && !p.Changes().Has(localstate.TeamChange{Kind: localstate.ChangePlane}) {
-			f.call.Notef("fleet: the team's directory specifies a different URL or root for the plane; to switch to it, run: fleet team use %s", command.Quote(v.Dir))
+			f.call.Notef("fleet: the team's directory specifies a different URL or root for the plane; to switch to it, run: fleet team use %s",
+				command.Quote(v.Dir))
 		}
 	})
 }

@@ -197,7 +197,8 @@ func (a *attempt) rejoin() []string {
 	if a.lastAt == a.frames.Load() {
 		sig = a.last
 	}
-	state := a.session + "@" + strconv.FormatInt(a.at, 10) + ":" + strconv.Itoa(int(sig)) + ":" + strconv.FormatInt(a.read, 10) + ":" + strconv.Itoa(a.handInput())
+	state := a.session + "@" + strconv.FormatInt(a.at, 10) + ":" + strconv.Itoa(int(sig)) +
+		":" + strconv.FormatInt(a.read, 10) + ":" + strconv.Itoa(a.handInput())
 	return slices.Insert(slices.Clone(a.args), slices.Index(a.args, "--"), "--"+RejoinFlag, state)
 }
 

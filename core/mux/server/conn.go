@@ -80,7 +80,8 @@ func (s *Server) sharedConn(h mux.Hello) (*sharedConn, error) {
 	w := s.conns[key]
 	if w == nil {
 		if len(s.conns) >= s.maxConns && !s.evict() {
-			return nil, fault.New(fault.Refused, "mux_full", "too many shared connections (limit %d)", s.maxConns).WithHint("all of them are in use: lower --parallel, or use --no-mux to run the command without shared connections")
+			return nil, fault.New(fault.Refused, "mux_full", "too many shared connections (limit %d)", s.maxConns).
+				WithHint("all of them are in use: lower --parallel, or use --no-mux to run the command without shared connections")
 		}
 		now := time.Now()
 		w = &sharedConn{server: s, key: key, host: h.Host, since: now, used: now, agents: map[agentKey]*agent{}}

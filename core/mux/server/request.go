@@ -309,7 +309,8 @@ func (a *requester) controlled(ctx context.Context) (*wire.AgentStatus, error) {
 	case 95:
 		return nil, ssh.AgentStopped(conn, h.Machine)
 	case 96:
-		return nil, fault.New(fault.NotFound, "not_installed", "the agent's program is missing at %s", h.Host).WithHint("fleet update %s", command.Quote(h.Machine))
+		return nil, fault.New(fault.NotFound, "not_installed", "the agent's program is missing at %s", h.Host).
+			WithHint("fleet update %s", command.Quote(h.Machine))
 	default:
 		return nil, remoteError(r)
 	}

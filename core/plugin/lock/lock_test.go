@@ -64,7 +64,8 @@ func TestOneInvalidPartMakesWholeLockInvalid(t *testing.T) { // R40
 		"upper-case sum": strings.Replace(string(good), sum, strings.ToUpper(sum), 1),
 		"a path":         strings.Replace(string(good), `"fleet-probe-a"`, `"../fleet-probe-a"`, 1),
 		"another name":   strings.Replace(string(good), `"file": "fleet-probe-a"`, `"file": "fleet-probe-b"`, 1),
-		"twice":          strings.Replace(string(good), `"plugins": [`, `"plugins": [`+strings.TrimSuffix(strings.TrimSpace(string(good[strings.Index(string(good), "[")+1:strings.LastIndex(string(good), "]")])), ",")+",", 1),
+		"twice": strings.Replace(string(good), `"plugins": [`, `"plugins": [`+
+			strings.TrimSuffix(strings.TrimSpace(string(good[strings.Index(string(good), "[")+1:strings.LastIndex(string(good), "]")])), ",")+",", 1),
 	} {
 		if l, err := Parse([]byte(text)); !errors.Is(err, ErrMalformed) {
 			t.Errorf("%s: Parse: got %+v, error %v; want ErrMalformed", name, l, err)

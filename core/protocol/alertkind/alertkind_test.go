@@ -9,9 +9,21 @@ import (
 
 func TestEveryKindIsCountedAndNotified(t *testing.T) {
 	now := time.Now()
-	wrong := wire.Overview{Rollback: &wire.Rollback{}, CannotWrite: true, CannotNotify: true, GateReverted: true, UndoneRotations: []string{wire.MaterialGate}, LowDisk: &wire.LowDisk{}, Backup: &wire.BackupState{Overdue: true},
-		Expiring: []wire.Expiry{{}}, ExpiringKeys: []wire.ExpiringKey{{}}, FailedOrders: 1, PausedBatches: []wire.Batch{{}},
-		Stragglers: map[string]int{wire.MaterialGate: 2}, GateRefused: &wire.GateRefused{}}
+	wrong := wire.Overview{
+		Rollback:        &wire.Rollback{},
+		CannotWrite:     true,
+		CannotNotify:    true,
+		GateReverted:    true,
+		UndoneRotations: []string{wire.MaterialGate},
+		LowDisk:         &wire.LowDisk{},
+		Backup:          &wire.BackupState{Overdue: true},
+		Expiring:        []wire.Expiry{{}},
+		ExpiringKeys:    []wire.ExpiringKey{{}},
+		FailedOrders:    1,
+		PausedBatches:   []wire.Batch{{}},
+		Stragglers:      map[string]int{wire.MaterialGate: 2},
+		GateRefused:     &wire.GateRefused{},
+	}
 	well := wire.Overview{Backup: &wire.BackupState{}, Stragglers: map[string]int{wire.MaterialGate: 0}}
 	for _, k := range Kinds {
 		wrong.Concerns = []wire.Concern{{Kind: k.Name, Count: 1}}

@@ -143,7 +143,8 @@ func gateReverted(doc *wire.Overview, _ time.Time) []Problem {
 		return nil
 	}
 	return one("the gate token file had a retired token or reused a version number, so the current token is still valid",
-		OnPlaneHost(remedy.Fixes, "after writing a token with a higher version, or updating the old copy in your configuration management", "systemctl reload planed"))
+		OnPlaneHost(remedy.Fixes, "after writing a token with a higher version, or updating the old copy in your configuration management",
+			"systemctl reload planed"))
 }
 
 func endingKeys(doc *wire.Overview, _ time.Time) (all []Problem) {

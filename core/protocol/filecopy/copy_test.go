@@ -92,11 +92,18 @@ func (a attempt) run(t testing.TB) (o outcome) {
 	x, y := ends()
 	var mu sync.Mutex
 	s := NewSender(ctx, x, src, SendOptions{Sum: a.sum, Skip: a.again, Lookahead: a.lookahead})
-	r := NewReceiver(ctx, y, dst, ReceiveOptions{Sum: a.sum, Recursive: !a.plain, Resume: a.again, InPlace: a.inPlace, SkipAnyTime: a.anyTime, Trouble: func(p Problem) {
-		mu.Lock()
-		defer mu.Unlock()
-		o.problems = append(o.problems, p)
-	}})
+	r := NewReceiver(ctx, y, dst, ReceiveOptions{
+		Sum:         a.sum,
+		Recursive:   !a.plain,
+		Resume:      a.again,
+		InPlace:     a.inPlace,
+		SkipAnyTime: a.anyTime,
+		Trouble: func(p Problem) {
+			mu.Lock()
+			defer mu.Unlock()
+			o.problems = append(o.problems, p)
+		},
+	})
 	if a.ignoresCase {
 		r.names.ignoresCase = func(*os.File) bool { return true }
 	}
@@ -239,7 +246,8 @@ func grow(t *rapid.T, dir string, depth int) {
 }
 
 func noise(t *rapid.T) []byte {
-	size := rapid.OneOf(rapid.IntRange(0, 10), rapid.IntRange(0, 3*BlockSize), rapid.Just(MaxSmall), rapid.Just(MaxSmall+1), rapid.Just(BlockSize)).Draw(t, "size")
+	size := rapid.OneOf(rapid.IntRange(0, 10), rapid.IntRange(0, 3*BlockSize),
+		rapid.Just(MaxSmall), rapid.Just(MaxSmall+1), rapid.Just(BlockSize)).Draw(t, "size")
 	b := make([]byte, size)
 	rand.NewChaCha8([32]byte{byte(size)}).Read(b)
 	return b

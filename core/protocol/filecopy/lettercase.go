@@ -33,7 +33,8 @@ func (g *caseGuard) admit(d *inDir, name string) error {
 	switch {
 	case g.names[d.id][key]:
 		if g.ignoresCase(d.fd) {
-			return wire.Refuse(wire.CodeExists, "%s is not copied: another name in the source differs only in case, and the destination ignores case", pathOf(d, name))
+			return wire.Refuse(wire.CodeExists,
+				"%s is not copied: another name in the source differs only in case, and the destination ignores case", pathOf(d, name))
 		}
 	case g.count < maxRemembered:
 		if g.names[d.id] == nil {

@@ -52,7 +52,15 @@ func TestPlaneCannotSealForCode(t *testing.T) { // R7, R37
 
 func TestOnlyShortAndLongCodesAreRead(t *testing.T) {
 	long := shownCode().Reveal()
-	for typed, want := range map[string]bool{"abcd-efgh": true, long: true, "": false, "ABCD": false, long[:len(long)-1]: false, long + "A": false, "U" + long[1:]: false} {
+	for typed, want := range map[string]bool{
+		"abcd-efgh":        true,
+		long:               true,
+		"":                 false,
+		"ABCD":             false,
+		long[:len(long)-1]: false,
+		long + "A":         false,
+		"U" + long[1:]:     false,
+	} {
 		c, ok := ParseCode(typed)
 		if ok != want || c.IsLong() != (typed == long) {
 			t.Errorf("%q: got %t, long %t", typed, ok, c.IsLong())

@@ -89,7 +89,8 @@ func TestDigestsTellOnlyWhatIsEqual(t *testing.T) {
 	}
 	b := a
 	b.Audience = strings.Repeat("b2", 32)
-	if other := submit(b, func(*wire.Order) {}); other.Content == first.Content || other.WorkspaceDigest == first.WorkspaceDigest || other.Replaces == first.Replaces {
+	if other := submit(b, func(*wire.Order) {}); other.Content == first.Content ||
+		other.WorkspaceDigest == first.WorkspaceDigest || other.Replaces == first.Replaces {
 		t.Error("two machines have the same digests")
 	}
 }

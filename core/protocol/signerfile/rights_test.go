@@ -17,7 +17,11 @@ func TestRightsToFilesAndReleasesAreStoredAndNarrowed(t *testing.T) { // R37
 	key := func(script string, files bool, releases ...string) wire.Signer {
 		s := Of(public)
 		s.OrdersOnly = true
-		s.Limits = &wire.SignerLimits{Files: files, Releases: releases, Scripts: []wire.AllowedScript{{SHA256: wire.ScriptDigest([]byte(script)), Name: script}}}
+		s.Limits = &wire.SignerLimits{
+			Files:    files,
+			Releases: releases,
+			Scripts:  []wire.AllowedScript{{SHA256: wire.ScriptDigest([]byte(script)), Name: script}},
+		}
 		return s
 	}
 	wide := key("deploy.sh", true, "os", "till")

@@ -73,7 +73,8 @@ func parse(text []byte, strict bool) (keys []wire.Signer, warnings []string, err
 			return nil, nil, fmt.Errorf("line %d: %w", n+1, err)
 		}
 		if len(ignored) > 0 {
-			warnings = append(warnings, fmt.Sprintf("line %d: machines ignore %s and accept the key without that restriction", n+1, strings.Join(ignored, ", ")))
+			warnings = append(warnings,
+				fmt.Sprintf("line %d: machines ignore %s and accept the key without that restriction", n+1, strings.Join(ignored, ", ")))
 		}
 		keys = append(keys, signer)
 	}

@@ -23,7 +23,8 @@ func TestOptionsNarrowKey(t *testing.T) { // R37
 		`COMMAND="echo \"a, b\"",command="id"`: "only echo 'a, b'; id",
 		`command="df | head"`:                  "only sh -c 'df | head'",
 		`expiry-time="20270102Z"`:              "orders, until " + wire.TimeOf(time.Date(2027, 1, 2, 0, 0, 0, 0, time.UTC)).Shown(),
-		`expiry-time="202701020304Z",expiry-time="20280101Z",command="id"`: "only id, until " + wire.TimeOf(time.Date(2027, 1, 2, 3, 4, 0, 0, time.UTC)).Shown(),
+		`expiry-time="202701020304Z",expiry-time="20280101Z",command="id"`: "only id, until " +
+			wire.TimeOf(time.Date(2027, 1, 2, 3, 4, 0, 0, time.UTC)).Shown(),
 	} {
 		keys, warnings, err := Read([]byte(options + " " + key + " ci\n"))
 		if err != nil || len(warnings) > 0 || Describe(keys[0]) != want || keys[0].Comment != "ci" {
@@ -33,7 +34,8 @@ func TestOptionsNarrowKey(t *testing.T) { // R37
 }
 
 func TestLimitThatCannotBeReadRefusesList(t *testing.T) {
-	for _, options := range []string{`command=""`, `command=id`, `command`, `command="echo 'a"`, `expiry-time="soon"`, `expiry-time="00010101Z"`, `script="abc x"`} {
+	for _, options := range []string{`command=""`, `command=id`, `command`,
+		`command="echo 'a"`, `expiry-time="soon"`, `expiry-time="00010101Z"`, `script="abc x"`} {
 		if keys, _, err := Read([]byte(options + " " + key)); err == nil {
 			t.Errorf("%s: Read: got %+v, want an error", options, keys)
 		}

@@ -34,7 +34,8 @@ func FuzzParseTeam(f *testing.F) {
 			return
 		}
 		again, err := ParseTeam(list.Format())
-		if err != nil || again.Team != list.Team || again.Number != list.Number || !reflect.DeepEqual(again.Former, list.Former) || len(again.Keys) != len(list.Keys) {
+		if err != nil || again.Team != list.Team || again.Number != list.Number ||
+			!reflect.DeepEqual(again.Former, list.Former) || len(again.Keys) != len(list.Keys) {
 			t.Errorf("%+v became %+v: %v", list, again, err)
 		}
 	})

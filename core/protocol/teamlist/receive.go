@@ -57,7 +57,8 @@ func Receive(inForce *InForce, staged *Staged, last signerfile.TeamRecord, sent 
 	case next.Head.Team != sent.Team:
 		return Received{}, errUpdate
 	case next.Head.Digest != u.Head:
-		return Received{}, fmt.Errorf("%w: it has version %d, and this is version %d", signerfile.ErrOlderList, next.Head.Number, next.chain.history.Lists[u.Head].Number)
+		return Received{}, fmt.Errorf("%w: it has version %d, and this is version %d",
+			signerfile.ErrOlderList, next.Head.Number, next.chain.history.Lists[u.Head].Number)
 	}
 	list := next.Flat(next.ForNewParty())
 	list.AuthorizedKeys = sent.AuthorizedKeys

@@ -77,7 +77,15 @@ func TestPartyAcceptsOnlyDescendant(t *testing.T) { // R46
 	start := newTeam()
 	inForce := next(start, dana, remove(ada))
 	afterwards := next(inForce, dana, remove(mo))
-	forged := List{Kind: kindList, Team: inForce.Head.Team, Number: 3, First: start.Head.Digest, Key: inForce.Head.Key, Roster: start.Head.Roster, Signer: ada.fingerprint()}
+	forged := List{
+		Kind:   kindList,
+		Team:   inForce.Head.Team,
+		Number: 3,
+		First:  start.Head.Digest,
+		Key:    inForce.Head.Key,
+		Roster: start.Head.Roster,
+		Signer: ada.fingerprint(),
+	}
 	fork := next(start, ada, remove(dana))
 	byHer := func(previous ...Digest) Update {
 		forged.Previous = previous

@@ -99,7 +99,8 @@ func (p *OrderPhases) Soak() time.Duration {
 	return time.Duration(p.SoakS) * time.Second
 }
 
-var errOrderPhaseTime = fmt.Errorf("the verification time must be at least 1 second, and neither it nor the soak time may exceed %d hours", int(MaxPhaseTime.Hours()))
+var errOrderPhaseTime = fmt.Errorf("the verification time must be at least 1 second, and neither it nor the soak time may exceed %d hours",
+	int(MaxPhaseTime.Hours()))
 
 // Scripts returns the scripts that p has. p may be nil.
 func (p *OrderPhases) Scripts() []*OrderScript {

@@ -57,7 +57,8 @@ func (s *Statement) Value() string {
 var (
 	errStatement      = errors.New("it is not a valid statement about a plane")
 	errStatementLong  = errors.New("it is longer than 32 KiB")
-	errStatementPlane = errors.New("it must list 1 to 64 different plane URLs in the form https://host or https://host:port, in lower case and without port 443")
+	errStatementPlane = errors.New(
+		"it must list 1 to 64 different plane URLs in the form https://host or https://host:port, in lower case and without port 443")
 	errStatementURL   = errors.New("its URL is not in the form https://host or https://host:port, in lower case and without port 443")
 	errStatementRoots = errors.New("its roots are not 1 to 4 PEM certificates")
 )

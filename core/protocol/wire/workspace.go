@@ -109,7 +109,8 @@ func (r WorkspaceRepo) Check() error {
 // not start with a dot.
 func CheckWorkspaceName(s string) error {
 	if CheckName(s) != nil || strings.HasPrefix(s, ".") {
-		return fmt.Errorf("%q is not a workspace name: it must have 1 to 63 characters from A-Z, a-z, 0-9, '.', '_' and '-', and must not begin with '.' or '-'", s)
+		return fmt.Errorf(
+			"%q is not a workspace name: it must have 1 to 63 characters from A-Z, a-z, 0-9, '.', '_' and '-', and must not begin with '.' or '-'", s)
 	}
 	return nil
 }

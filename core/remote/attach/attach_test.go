@@ -51,13 +51,17 @@ func TestShutdownIsNotSuccess(t *testing.T) {
 
 // execEndingWith returns the exit code and the standard error of a command whose session ends with this status.
 func execEndingWith(word string, status frame.ExitStatus) (int, string) {
-	app := &command.App{Name: "fleet", Commands: []*command.Command{{Name: "exec", Max: 1, Rest: command.RestRequired, Run: factory.Run(func(ctx context.Context, c *factory.Call) error {
-		return Run(ctx, &reach.Agent{Target: named{}, One: fanout.Alone(c, lookup.Machine{})}, Streams{}, func(context.Context, agentclient.Attachment) (*frame.ExitStatus, error) {
-			return &status, nil
-		})
-	})}}}
+	app := &command.App{Name: "fleet", Commands: []*command.Command{
+		{Name: "exec", Max: 1, Rest: command.RestRequired, Run: factory.Run(func(ctx context.Context, c *factory.Call) error {
+			return Run(ctx, &reach.Agent{Target: named{}, One: fanout.Alone(c, lookup.Machine{})},
+				Streams{}, func(context.Context, agentclient.Attachment) (*frame.ExitStatus, error) {
+					return &status, nil
+				})
+		})},
+	}}
 	var errOut strings.Builder
-	exit := app.Main([]string{"fleet", "exec", "web-1", "--", word}, command.IO{Stdin: strings.NewReader(""), Stdout: &strings.Builder{}, Stderr: &errOut, Getenv: os.Getenv})
+	exit := app.Main([]string{"fleet", "exec", "web-1", "--", word},
+		command.IO{Stdin: strings.NewReader(""), Stdout: &strings.Builder{}, Stderr: &errOut, Getenv: os.Getenv})
 	return exit, errOut.String()
 }
 

@@ -162,7 +162,8 @@ func (g *gaps) skipNote(size int64) string {
 	if reach.IsRelayed(g.agent.Target) {
 		machine = "--via-depot " + machine
 	}
-	return fmt.Sprintf("fleet: skipped %d bytes; to save all retained output (until Ctrl-C): fleet attach %s %s </dev/null >%[3]s.log", size, machine, *g.streams.Session)
+	return fmt.Sprintf("fleet: skipped %d bytes; to save all retained output (until Ctrl-C): fleet attach %s %s </dev/null >%[3]s.log",
+		size, machine, *g.streams.Session)
 }
 
 // check returns an error if a pipe or a file has not got all output.

@@ -23,13 +23,15 @@ const defaultDetachKey = `ctrl-\`
 
 // Flag returns the flag that sets k.
 func (k *DetachKey) Flag() command.Flag {
-	return command.String((*string)(k), "detach-key", "", "detach from the session with `KEY`, such as ctrl-] or none (default: "+defaultDetachKey+")").Env("FLEET_DETACH_KEY")
+	return command.String((*string)(k), "detach-key", "",
+		"detach from the session with `KEY`, such as ctrl-] or none (default: "+defaultDetachKey+")").Env("FLEET_DETACH_KEY")
 }
 
 // Check returns an error if k does not name a usable key.
 func (k DetachKey) Check() error {
 	if k.key() == ansi.OtherKey {
-		return fault.Usagef("cannot use %q as the detach key", string(k)).WithHint(`use none, or ctrl- with one of \ ] ^ _ or a letter other than c, h, i, j and m`)
+		return fault.Usagef("cannot use %q as the detach key", string(k)).
+			WithHint(`use none, or ctrl- with one of \ ] ^ _ or a letter other than c, h, i, j and m`)
 	}
 	return nil
 }

@@ -27,7 +27,10 @@ func TestManyNamesNeedOneRequest(t *testing.T) {
 		json.NewEncoder(w).Encode(doc)
 	}))
 	defer plane.Close()
-	client, err := planeclient.New(planeclient.Options{URL: plane.URL, RootsPEM: string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: plane.Certificate().Raw}))})
+	client, err := planeclient.New(planeclient.Options{
+		URL:      plane.URL,
+		RootsPEM: string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: plane.Certificate().Raw})),
+	})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -93,7 +93,12 @@ type wideTerminal struct{ strings.Builder }
 func (*wideTerminal) TerminalWidth() int { return 100 }
 
 func callOn(terminal io.Writer) *factory.Call {
-	return factory.CallOf(&command.Call{Stdout: command.NewText(terminal), Stderr: command.NewText(terminal), Signals: command.OS().Signals, Getenv: func(string) string { return "" }})
+	return factory.CallOf(&command.Call{
+		Stdout:  command.NewText(terminal),
+		Stderr:  command.NewText(terminal),
+		Signals: command.OS().Signals,
+		Getenv:  func(string) string { return "" },
+	})
 }
 
 func TestMachinesShareTheCauseOfAnExitCode(t *testing.T) {

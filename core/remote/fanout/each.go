@@ -82,7 +82,10 @@ func (s *Selection) single(ctx context.Context, c *factory.Call, m lookup.Machin
 	flush := func() error { return nil }
 	streams := s.Spec.Streams && c.JSONLines
 	if streams {
-		out, errOut := &lines{render: outputs(m, wire.StreamStdout, c.Strict), out: c.Stdout.Raw()}, &lines{render: outputs(m, wire.StreamStderr, c.Strict), out: c.Stdout.Raw()}
+		out, errOut := &lines{
+			render: outputs(m, wire.StreamStdout, c.Strict),
+			out:    c.Stdout.Raw(),
+		}, &lines{render: outputs(m, wire.StreamStderr, c.Strict), out: c.Stdout.Raw()}
 		o.Out, o.Err = out, errOut
 		flush = func() error { return errors.Join(out.Flush(), errOut.Flush()) }
 	}
@@ -138,7 +141,13 @@ func (s *Selection) each(ctx context.Context, c *factory.Call, machines []lookup
 		ctx, stop = untilSignal(ctx, c.Call)
 		defer stop()
 	}
-	layout := Layout{Prefixed: true, Group: s.Group, Streams: s.Spec.Streams && (!c.JSON || s.Spec.Ends), Live: !s.Spec.Streams || s.Spec.Ends, Successes: AsSorted}
+	layout := Layout{
+		Prefixed:  true,
+		Group:     s.Group,
+		Streams:   s.Spec.Streams && (!c.JSON || s.Spec.Ends),
+		Live:      !s.Spec.Streams || s.Spec.Ends,
+		Successes: AsSorted,
+	}
 	switch {
 	case table != nil:
 		layout.Successes = NoSuccesses

@@ -129,7 +129,8 @@ func LinkedExactly(ctx context.Context, c *factory.Call, word string) (lookup.Ma
 	switch f := fault.Of(err); {
 	case found && err == nil && m.ID != l.Machine:
 		// The linked machine was renamed, and another machine has its old name.
-		return lookup.Machine{}, fault.New(fault.Usage, "ambiguous", "%q is ambiguous: the plane uses this name for machine %s, but this workstation uses it for machine %s", word, m.ID, l.Machine).
+		return lookup.Machine{}, fault.New(fault.Usage, "ambiguous",
+			"%q is ambiguous: the plane uses this name for machine %s, but this workstation uses it for machine %s", word, m.ID, l.Machine).
 			WithHint("use the ID")
 	case found && (err == nil || f.Exit == fault.NotFound):
 		return ofLink(l), nil

@@ -78,7 +78,8 @@ func (s Spec) flags(o *options) command.Flags {
 		return append(flags, command.Int(&o.MaxFailed, "max-failed", 0, "stop after `N` failures; 0 means no limit").SetOutsideConfig(&o.MaxFailedGiven))
 	}
 	return append(flags,
-		command.NumberOrPercent(&o.ParallelShare, "parallel", DefaultParallel, "work on `N` machines at a time, or on N% of them").SetOutsideConfig(&o.ParallelGiven),
+		command.NumberOrPercent(&o.ParallelShare, "parallel", DefaultParallel,
+			"work on `N` machines at a time, or on N% of them").SetOutsideConfig(&o.ParallelGiven),
 		command.Int(&o.MaxFailed, "max-failed", 0, "skip the remaining machines after `N` failures; 0 means no limit").SetOutsideConfig(&o.MaxFailedGiven))
 }
 

@@ -25,13 +25,16 @@ func TestProgressIsShownOnlyOnTerminal(t *testing.T) {
 		seen <- string(b)
 	}()
 	spec := Spec{Does: "stop"}
-	app := &command.App{Name: "fleet", Commands: []*command.Command{{Name: "do", Flags: spec.Flags(), Run: factory.Run(func(ctx context.Context, c *factory.Call) error {
-		sel, err := spec.Parse(c.Call)
-		if err != nil {
-			return err
-		}
-		return sel.Each(ctx, c, machines(3), func(context.Context, *One) (Outcome, error) { return Outcome{Words: "stopped"}, nil }, nil)
-	})}}}
+	app := &command.App{
+		Name: "fleet",
+		Commands: []*command.Command{{Name: "do", Flags: spec.Flags(), Run: factory.Run(func(ctx context.Context, c *factory.Call) error {
+			sel, err := spec.Parse(c.Call)
+			if err != nil {
+				return err
+			}
+			return sel.Each(ctx, c, machines(3), func(context.Context, *One) (Outcome, error) { return Outcome{Words: "stopped"}, nil }, nil)
+		})}},
+	}
 	var out bytes.Buffer
 	exit := app.Main([]string{"fleet", "do", "--all", "--parallel", "1"}, command.IO{Stdin: strings.NewReader(""), Stdout: &out, Stderr: tty,
 		Getenv: func(string) string { return "" }})

@@ -74,7 +74,8 @@ func (u *use) run(t *testing.T, line string) (out, errOut string, exit int) {
 func mixed(_ context.Context, o *One) (Outcome, error) {
 	switch o.Name {
 	case "box-1":
-		return Outcome{}, fault.New(fault.Unreachable, "ssh_unreachable", "cannot reach box-1.example.org port 22:\nno route to \x1b[31mhost, and this goes on for longer than a line").
+		return Outcome{}, fault.New(fault.Unreachable, "ssh_unreachable",
+			"cannot reach box-1.example.org port 22:\nno route to \x1b[31mhost, and this goes on for longer than a line").
 			WithHint("fleet test box-1.example.org")
 	case "box-3":
 		return Outcome{Exit: 7}, nil
@@ -92,7 +93,8 @@ func TestEveryMachineHasOneResult(t *testing.T) {
 			t.Errorf("%s: exit %d", name, exit)
 		}
 		for l := range strings.Lines(out + errOut) {
-			if n := utf8.RuneCountInString(strings.TrimSuffix(l, "\n")); n > 80 && !strings.Contains(name, "json") && !strings.Contains(l, "hint: ") { // hints may be longer, because people paste them
+			if n := utf8.RuneCountInString(strings.TrimSuffix(l, "\n")); n > 80 && !strings.Contains(name, "json") &&
+				!strings.Contains(l, "hint: ") { // hints may be longer, because people paste them
 				t.Errorf("%s: %d characters: %s", name, n, l)
 			}
 		}
@@ -260,7 +262,8 @@ func TestErrorOfSingleMachineIsErrorOfCommand(t *testing.T) {
 	if out, errOut, exit := u.run(t, "box"); exit != 255 || out != "" || errOut != "fleet: no way\n" {
 		t.Errorf("exit %d: %s%s", exit, out, errOut)
 	}
-	if out, _, exit := u.run(t, "--all --jsonl"); exit != fault.Partial || !strings.Contains(out, `"ok":false,"exit":255,"error":{"code":"no_destination","message":"no way","exit":255},`+endOfFirst) {
+	if out, _, exit := u.run(t, "--all --jsonl"); exit != fault.Partial ||
+		!strings.Contains(out, `"ok":false,"exit":255,"error":{"code":"no_destination","message":"no way","exit":255},`+endOfFirst) {
 		t.Errorf("exit %d: %s", exit, out)
 	}
 	u.do = func(context.Context, *One) (Outcome, error) { return Outcome{Exit: 42}, nil }
@@ -311,18 +314,40 @@ func TestInvalidSelectionsAreUsageErrors(t *testing.T) {
 		line  string
 		words string // part of the expected error; "": the command line is valid
 	}{
-		{one, "a", ""}, {one, "-l env=prod", ""}, {one, "--all --parallel 3 --max-failed 1", ""}, {several, "a b --parallel 2", ""},
-		{several, "a --parallel 2", ""}, {gone, "a b", ""}, {gone, "--all --yes", ""}, {gone, "--all --dry-run", ""}, {gone, "a --yes", ""},
+		{one, "a", ""},
+		{one, "-l env=prod", ""},
+		{one, "--all --parallel 3 --max-failed 1", ""},
+		{several, "a b --parallel 2", ""},
+		{several, "a --parallel 2", ""},
+		{gone, "a b", ""},
+		{gone, "--all --yes", ""},
+		{gone, "--all --dry-run", ""},
+		{gone, "a --yes", ""},
 		{wait, "--presence absent --lifecycle unknown --blocker disk_low --agent-version 1", ""},
-		{one, "", "MACHINE is missing"}, {one, "a -l x=y", "not both"}, {one, "a --all", "not both"}, {one, "--all -l x=y", "cannot use --all with a selector"},
-		{one, "a[3-1]", "cannot expand"}, {one, "a,b/c", "not a machine ID, a name or a pattern"}, {one, "--except a", "MACHINE is missing"},
-		{one, "a,b -l k=v", "not both"}, {one, "--all --except a/b", "--except: "},
-		{one, "--all --parallel 0", "--parallel must be at least 1"}, {one, "--all --max-failed -1", "--max-failed at least 0"}, {one, "--all --parallel x", `--parallel: "x" is neither a whole number nor a percentage`},
-		{gone, "--all", "needs --yes"}, {gone, "-l x=y", "needs --yes"}, {one, "--all --yes", "unknown flag --yes"}, {wait, "--all --parallel 2", "unknown flag"},
-		{one, "--presence lost", "--presence must be one of present, absent, never"}, {one, "--lifecycle dead", "--lifecycle must be one of"},
+		{one, "", "MACHINE is missing"},
+		{one, "a -l x=y", "not both"},
+		{one, "a --all", "not both"},
+		{one, "--all -l x=y", "cannot use --all with a selector"},
+		{one, "a[3-1]", "cannot expand"},
+		{one, "a,b/c", "not a machine ID, a name or a pattern"},
+		{one, "--except a", "MACHINE is missing"},
+		{one, "a,b -l k=v", "not both"},
+		{one, "--all --except a/b", "--except: "},
+		{one, "--all --parallel 0", "--parallel must be at least 1"},
+		{one, "--all --max-failed -1", "--max-failed at least 0"},
+		{one, "--all --parallel x", `--parallel: "x" is neither a whole number nor a percentage`},
+		{gone, "--all", "needs --yes"},
+		{gone, "-l x=y", "needs --yes"},
+		{one, "--all --yes", "unknown flag --yes"},
+		{wait, "--all --parallel 2", "unknown flag"},
+		{one, "--presence lost", "--presence must be one of present, absent, never"},
+		{one, "--lifecycle dead", "--lifecycle must be one of"},
 		// An empty variable in a script must not select every machine.
-		{gone, "--selector= --yes", "--selector is empty"}, {one, "a --selector=", "--selector is empty"}, {one, "--presence=", "--presence must be one of"},
-		{one, "--blocker=", "--blocker is empty"}, {one, "--agent-version=", "--agent-version is empty"},
+		{gone, "--selector= --yes", "--selector is empty"},
+		{one, "a --selector=", "--selector is empty"},
+		{one, "--presence=", "--presence must be one of"},
+		{one, "--blocker=", "--blocker is empty"},
+		{one, "--agent-version=", "--agent-version is empty"},
 	} {
 		u := &use{spec: x.spec, machines: machines(1), do: func(context.Context, *One) (Outcome, error) { return Outcome{}, nil }}
 		_, errOut, exit := u.run(t, x.line)
@@ -335,7 +360,8 @@ func TestInvalidSelectionsAreUsageErrors(t *testing.T) {
 // The name comes from the plane, and people copy the command from the hint into their shell.
 func TestHintQuotesNameOfMachine(t *testing.T) {
 	m := lookup.Machine{ID: "m_a", Name: "web; reboot"}
-	if f := fault.Of(NoDestination(factory.CallOf(&command.Call{Getenv: func(string) string { return "" }}), m)); f.Hint != "fleet host link 'web; reboot' HOST" {
+	if f := fault.Of(NoDestination(factory.CallOf(&command.Call{Getenv: func(string) string { return "" }}),
+		m)); f.Hint != "fleet host link 'web; reboot' HOST" {
 		t.Errorf(`NoDestination: got hint %q, want "fleet host link 'web; reboot' HOST"`, f.Hint)
 	}
 }

@@ -353,7 +353,9 @@ func (s *Selection) ReportNone(ctx context.Context, c *factory.Call) error {
 }
 
 // places returns the machines that a filter selects, and by ID why some of them must be left out.
-func (s *Selection) places(ctx context.Context, p *localstate.Plane, client *planeclient.Client, f wire.MachineFilter) ([]wire.MachinePlace, map[string]error, error) {
+func (s *Selection) places(
+	ctx context.Context, p *localstate.Plane, client *planeclient.Client, f wire.MachineFilter,
+) ([]wire.MachinePlace, map[string]error, error) {
 	if s.Spec.ReadsOnly {
 		list, err := client.NamesAndIDs(ctx, f)
 		return list, nil, err

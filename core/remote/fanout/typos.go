@@ -115,7 +115,9 @@ var errAllKeysSeen = errors.New("each key was seen on a machine")
 
 // unknownKeys describes the keys that no machine has. It reads machines until it has seen each key, because the plane
 // indexes only labels.
-func unknownKeys(ctx context.Context, client *planeclient.Client, kind string, keys []string, keysOf func(wire.Machine) []string) (problems []unknownKey, err error) {
+func unknownKeys(
+	ctx context.Context, client *planeclient.Client, kind string, keys []string, keysOf func(wire.Machine) []string,
+) (problems []unknownKey, err error) {
 	if len(keys) == 0 {
 		return nil, nil
 	}

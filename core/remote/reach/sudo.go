@@ -71,7 +71,8 @@ func (t *linked) request(ctx context.Context, h mux.Hello) (conn net.Conn, a *mu
 	err = try(nil)
 	if h.Sudo && fault.CodeOf(err) == wire.CodeAuthFailed {
 		f := fault.Of(err)
-		return nil, nil, f.WithHint("%s", strings.TrimSpace("you must log in to this machine with your own account: set User for that host in ~/.ssh/config\n"+f.Hint))
+		return nil, nil, f.WithHint("%s",
+			strings.TrimSpace("you must log in to this machine with your own account: set User for that host in ~/.ssh/config\n"+f.Hint))
 	}
 	if !h.Sudo || fault.CodeOf(err) != wire.CodeSudoPassword {
 		return conn, a, err

@@ -132,7 +132,8 @@ func TestSignsOnlyLoginToHop(t *testing.T) { // R40
 	}
 	for what, data := range map[string][]byte{
 		"nothing": {},
-		"SSHSIG":  append([]byte("SSHSIG"), appendString(appendString(appendString(appendString(nil, []byte("fleet-login@v1")), nil), []byte("sha512")), make([]byte, 64))...),
+		"SSHSIG": append([]byte("SSHSIG"),
+			appendString(appendString(appendString(appendString(nil, []byte("fleet-login@v1")), nil), []byte("sha512")), make([]byte, 64))...),
 	} {
 		if _, err := a.Sign(pub, data); err == nil {
 			t.Errorf("%s is signed", what)
@@ -182,7 +183,11 @@ func TestRSASignsOnlyWithSHA2(t *testing.T) {
 		t.Fatal(err)
 	}
 	_, a := served(t, key.PublicKey(), key)
-	for flags, want := range map[agent.SignatureFlags]string{0: "", agent.SignatureFlagRsaSha256: ssh.KeyAlgoRSASHA256, agent.SignatureFlagRsaSha512: ssh.KeyAlgoRSASHA512} {
+	for flags, want := range map[agent.SignatureFlags]string{
+		0:                            "",
+		agent.SignatureFlagRsaSha256: ssh.KeyAlgoRSASHA256,
+		agent.SignatureFlagRsaSha512: ssh.KeyAlgoRSASHA512,
+	} {
 		l := good(key.PublicKey())
 		if l.algorithm = want; want == "" {
 			l.algorithm = ssh.KeyAlgoRSA
@@ -283,7 +288,10 @@ func FuzzParseRequest(f *testing.F) {
 
 func FuzzAnswer(f *testing.F) {
 	key := newSigner(f)
-	s := &Server{hop: Hop{User: "dana", Accepted: func() ssh.PublicKey { return key.PublicKey() }}, keys: func() ([]ssh.Signer, error) { return []ssh.Signer{key}, nil }}
+	s := &Server{
+		hop:  Hop{User: "dana", Accepted: func() ssh.PublicKey { return key.PublicKey() }},
+		keys: func() ([]ssh.Signer, error) { return []ssh.Signer{key}, nil },
+	}
 	f.Add([]byte{requestList})
 	f.Add(binary.BigEndian.AppendUint32(appendString(appendString([]byte{requestSign}, key.PublicKey().Marshal()), good(key.PublicKey()).bytes()), 0))
 	private, err := ssh.MarshalPrivateKey(ed25519.NewKeyFromSeed(make([]byte, 32)), "")

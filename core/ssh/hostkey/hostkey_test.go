@@ -48,7 +48,8 @@ func TestPinsBelongToOnePlace(t *testing.T) { // R2
 		t.Fatalf("Check: got %v, error %v; want ok = true and no error", ok, err)
 	}
 	_, err = Check(place, pins, b)
-	if f := fault.Of(err); f == nil || f.Exit != fault.HostKey || !strings.Contains(f.Msg, "host key changed: box: expected ssh-ed25519 "+ssh.FingerprintSHA256(a)+" got ssh-ed25519 "+ssh.FingerprintSHA256(b)) {
+	if f := fault.Of(err); f == nil || f.Exit != fault.HostKey ||
+		!strings.Contains(f.Msg, "host key changed: box: expected ssh-ed25519 "+ssh.FingerprintSHA256(a)+" got ssh-ed25519 "+ssh.FingerprintSHA256(b)) {
 		t.Fatal(err)
 	}
 	if pins, err := s.Pins(other); err != nil || len(pins) != 0 {
@@ -128,7 +129,13 @@ func TestRevokedKeysAndAuthoritiesAreRefused(t *testing.T) { // R2
 	host, _ := newKey(t)
 	ca, caSigner := newKey(t)
 	now := time.Now()
-	cert := &ssh.Certificate{Key: host, CertType: ssh.HostCert, ValidPrincipals: []string{"box"}, ValidAfter: uint64(now.Add(-time.Hour).Unix()), ValidBefore: uint64(now.Add(time.Hour).Unix())}
+	cert := &ssh.Certificate{
+		Key:             host,
+		CertType:        ssh.HostCert,
+		ValidPrincipals: []string{"box"},
+		ValidAfter:      uint64(now.Add(-time.Hour).Unix()),
+		ValidBefore:     uint64(now.Add(time.Hour).Unix()),
+	}
 	if err := cert.SignCert(rand.Reader, caSigner); err != nil {
 		t.Fatal(err)
 	}
@@ -171,7 +178,8 @@ func TestKnownHostsFileThatCannotBeReadIsAnError(t *testing.T) { // R2
 		"a torn revoked key":    knownFile(t, "@revoked * "+auth(host)[:50]),
 		"no revoked key":        knownFile(t, "@revoked box,other"),
 	} {
-		if lines, err := ReadKnownHosts([]string{file}, "box"); fault.Of(err) == nil || fault.Of(err).Exit != fault.HostKey || !strings.Contains(err.Error(), file) {
+		if lines, err := ReadKnownHosts([]string{file}, "box"); fault.Of(err) == nil ||
+			fault.Of(err).Exit != fault.HostKey || !strings.Contains(err.Error(), file) {
 			t.Errorf("%s: ReadKnownHosts: got lines %v, error %v; want a host key fault that names the file", what, lines, err)
 		}
 	}

@@ -27,7 +27,8 @@ func TestKnownHostsLinesMatchSSHKeygen(t *testing.T) {
 	pick := func(from ...string) string { return from[r.IntN(len(from))] }
 	names := []string{"box", "box.example", "bastion.example", "[box]:2222", "[box.example]:22", "10.0.0.1", "[::1]:2222", "fe80::1", "xbox"}
 	pattern := func() string {
-		p := pick(append([]string{"*", "*.example", "b?x", "[box]:*", "[*]:2222", "10.0.0.*", "BOX", "Box.Example", "?", "box*", "*box", "[::1]:*", "***", ""}, names...)...)
+		p := pick(append([]string{"*", "*.example", "b?x", "[box]:*", "[*]:2222", "10.0.0.*",
+			"BOX", "Box.Example", "?", "box*", "*box", "[::1]:*", "***", ""}, names...)...)
 		if r.IntN(5) == 0 {
 			p = "!" + p
 		}

@@ -82,5 +82,6 @@ func (s *Store) Pins(p Server) ([]Pin, error) {
 		said = append(said, who+pin.Fingerprint)
 	}
 	return nil, fault.New(fault.HostKey, CodeDisputed, "conflicting host key pins: %s: %s", p, strings.Join(said, ", and ")).
-		WithHint("check the fingerprint on the host and confirm it with fleet trust; to use the team's pin instead, run:\nfleet trust rm %s", printable.Shell(p.String()))
+		WithHint("check the fingerprint on the host and confirm it with fleet trust; to use the team's pin instead, run:\nfleet trust rm %s",
+			printable.Shell(p.String()))
 }

@@ -41,7 +41,8 @@ func TestErrorsOfSSHAreReported(t *testing.T) {
 		"prints no end":    {"yes", "more than"},
 		"fails in silence": {"exit 3", "exit status 3"},
 		"has another port": {"echo 'user u'; echo 'hostname h'; echo 'port 0'", "is missing the host, user or port"},
-		"says where it is": {"echo '/etc/ssh/ssh_config: line 7: Bad configuration option: x' >&2; echo '/etc/ssh/ssh_config: terminating, 1 bad configuration options' >&2; exit 255", "ssh_config: line 7: Bad configuration option: x"},
+		"says where it is": {"echo '/etc/ssh/ssh_config: line 7: Bad configuration option: x' >&2; echo '/etc/ssh/ssh_config: terminating, 1 bad configuration options' >&2; exit 255",
+			"ssh_config: line 7: Bad configuration option: x"},
 		"says very much":   {"for i in 1 2 3 4 5 6 7; do echo line $i >&2; done; exit 255", "line 4; and 3 more"},
 		"says it on a tty": {"echo 'Pseudo-terminal will not be allocated because stdin is not a terminal.' >&2; echo real >&2; exit 255", ": real"},
 	} {

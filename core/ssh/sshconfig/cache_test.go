@@ -183,7 +183,8 @@ func TestReasonsNotToCache(t *testing.T) {
 			w := newWorld(t)
 			w.write("config", c.config)
 			if what == "the networks" || strings.Contains(c.config, "/dev/zero") {
-				if v := w.r.readInputs(mustSSH(t), "box", Flags{ConfigFile: filepath.Join(w.home, "config")}); v.key != "" || !strings.Contains(v.why, c.words) {
+				if v := w.r.readInputs(mustSSH(t), "box", Flags{ConfigFile: filepath.Join(w.home, "config")}); v.key != "" ||
+					!strings.Contains(v.why, c.words) {
 					t.Errorf("%s, want %q", v.why, c.words) // these cases do not run ssh, because not every ssh accepts their configuration
 				}
 				return

@@ -31,16 +31,20 @@ func hops(c *Chain) string {
 func TestChainResolvesEachHop(t *testing.T) {
 	needSSH(t)
 	for what, c := range map[string]struct{ config, dest, want string }{
-		"none":             {"Host *\n  User me\n", "box", "me@box:22"},
-		"literal":          {"Host *\n  User me\nHost box\n  ProxyJump you@gate.example:2200\n", "box", "you@gate.example:2200 → me@box:22"},
-		"alias":            {"Host gate\n  HostName gate.example\n  User keeper\n  Port 23\nHost *\n  User me\nHost box\n  ProxyJump gate\n", "box", "keeper@gate.example:23 → me@box:22"},
-		"several":          {"Host *\n  User me\nHost box\n  ProxyJump a,b:2,c@[2001:db8::1]:3\n", "box", "me@a:22 → me@b:2 → c@[2001:db8::1]:3 → me@box:22"},
-		"jump of the jump": {"Host *\n  User me\nHost box\n  ProxyJump in\nHost in\n  ProxyJump out\nHost out\n  Port 24\n", "box", "me@out:24 → me@in:22 → me@box:22"},
+		"none":    {"Host *\n  User me\n", "box", "me@box:22"},
+		"literal": {"Host *\n  User me\nHost box\n  ProxyJump you@gate.example:2200\n", "box", "you@gate.example:2200 → me@box:22"},
+		"alias": {"Host gate\n  HostName gate.example\n  User keeper\n  Port 23\nHost *\n  User me\nHost box\n  ProxyJump gate\n",
+			"box", "keeper@gate.example:23 → me@box:22"},
+		"several": {"Host *\n  User me\nHost box\n  ProxyJump a,b:2,c@[2001:db8::1]:3\n", "box", "me@a:22 → me@b:2 → c@[2001:db8::1]:3 → me@box:22"},
+		"jump of the jump": {"Host *\n  User me\nHost box\n  ProxyJump in\nHost in\n  ProxyJump out\nHost out\n  Port 24\n",
+			"box", "me@out:24 → me@in:22 → me@box:22"},
 		// A later jump host is reached through the jump hosts before it, even if its own
 		// configuration has another ProxyJump.
-		"only the first jump's jump": {"Host *\n  User me\nHost box\n  ProxyJump a,b\nHost b\n  ProxyJump never\nHost a\n  ProxyJump z\n", "box", "me@z:22 → me@a:22 → me@b:22 → me@box:22"},
-		"tokens":                     {"Host *\n  User me\nHost box\n  HostName box.rack\n  ProxyJump gate\nHost gate\n  HostName gate-of-%h\n", "box", "me@gate-of-gate:22 → me@box.rack:22"},
-		"uri":                        {"Host *\n  User me\nHost box\n  ProxyJump ssh://a@gate:99\n", "box", "a@gate:99 → me@box:22"},
+		"only the first jump's jump": {"Host *\n  User me\nHost box\n  ProxyJump a,b\nHost b\n  ProxyJump never\nHost a\n  ProxyJump z\n",
+			"box", "me@z:22 → me@a:22 → me@b:22 → me@box:22"},
+		"tokens": {"Host *\n  User me\nHost box\n  HostName box.rack\n  ProxyJump gate\nHost gate\n  HostName gate-of-%h\n",
+			"box", "me@gate-of-gate:22 → me@box.rack:22"},
+		"uri": {"Host *\n  User me\nHost box\n  ProxyJump ssh://a@gate:99\n", "box", "a@gate:99 → me@box:22"},
 	} {
 		got, err := chainOf(t, c.config, c.dest)
 		if err != nil || hops(got) != c.want {

@@ -32,9 +32,11 @@ func (e *edits) text() string {
 	var b strings.Builder
 	for range 1 + n() + n() {
 		fmt.Fprintln(&b, e.pick(
-			fmt.Sprint("User u", n()), fmt.Sprint("Port 220", n()), fmt.Sprint("HostName h", n()), fmt.Sprint("HostKeyAlias k", n()), fmt.Sprint("ProxyJump j", n()),
+			fmt.Sprint("User u", n()), fmt.Sprint("Port 220", n()), fmt.Sprint("HostName h",
+				n()), fmt.Sprint("HostKeyAlias k", n()), fmt.Sprint("ProxyJump j", n()),
 			"IdentityFile ~/.ssh/%r@%h", "IdentityFile ${KEYS}/one", "IdentityAgent ${KEYS}/agent", "IdentityAgent $KEYS", "UserKnownHostsFile ~/k ${KEYS}/%h",
-			"Host box", "Host other", "Host *", "Match host box", "Match user u1", "Match final all", "Match originalhost other exec true", "Match exec \"test -e flag\"",
+			"Host box", "Host other", "Host *", "Match host box", "Match user u1",
+			"Match final all", "Match originalhost other exec true", "Match exec \"test -e flag\"",
 			"Include conf.d/*.conf", "Include a", "Include */x", "Include ~/site/*", "Include ${SITE}/a", "Include %n.conf", "Include \"a\" 'missing'",
 			"LogLevel ERROR", "Ciphers aes128-ctr", "ForwardAgent yes", "CanonicalizeHostname no", "# Include a", "Nonsense yes"))
 	}

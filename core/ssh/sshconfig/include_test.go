@@ -52,7 +52,8 @@ func TestProgramsOfCountsExec(t *testing.T) {
 
 // fleet must notice a variable, an Include or a Match exec in a line, whatever text follows it.
 func FuzzLine(f *testing.F) {
-	for _, s := range []string{"Include a b", `Include "a b"`, "Match exec x", `"Match" exec x`, "=Include x", "# Include", "IdentityFile ${X}", `Ma"tch" all`, "User ~x"} {
+	for _, s := range []string{"Include a b", `Include "a b"`, "Match exec x",
+		`"Match" exec x`, "=Include x", "# Include", "IdentityFile ${X}", `Ma"tch" all`, "User ~x"} {
 		f.Add(s)
 	}
 	f.Fuzz(func(t *testing.T, s string) {

@@ -33,7 +33,8 @@ func TestParseDestinationRefusesUnsafeInput(t *testing.T) {
 			t.Errorf("%s: ParseDestination: got %+v, error %v; want %v and no error", in, got, err, want)
 		}
 	}
-	for _, in := range []string{"", "-oProxyCommand=x", "a b", "a:0", "a:x", "a:70000", "@a", "u@", "[::1", "[::1]x", "ssh://u:p@a", "ssh://", "a;b", "$(x)", "-l@a", "a\nb"} {
+	for _, in := range []string{"", "-oProxyCommand=x", "a b", "a:0", "a:x", "a:70000",
+		"@a", "u@", "[::1", "[::1]x", "ssh://u:p@a", "ssh://", "a;b", "$(x)", "-l@a", "a\nb"} {
 		if d, err := ParseDestination(in); err == nil {
 			t.Errorf("%q was taken as %+v", in, d)
 		} else if fault.Of(err).Exit != fault.Usage {

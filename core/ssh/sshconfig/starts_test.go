@@ -75,7 +75,8 @@ func TestSSHStartsAtMostOncePerHost(t *testing.T) {
 func TestPersonDecidesEnvironmentAndDirectory(t *testing.T) {
 	needSSH(t)
 	w := newWorld(t)
-	w.write("config", "Match exec \"test -e here && test x$PLACE = xoffice\"\n  ProxyJump gate\nMatch all\n  IdentityAgent ${PLACE}/%n\n  IdentityFile ${PLACE}/key\n")
+	w.write("config",
+		"Match exec \"test -e here && test x$PLACE = xoffice\"\n  ProxyJump gate\nMatch all\n  IdentityAgent ${PLACE}/%n\n  IdentityFile ${PLACE}/key\n")
 	w.write("desk/here", "")
 	ask := func(dir, place string) *Config {
 		t.Helper()

@@ -119,12 +119,17 @@ func TestTokenSupportByVersionOfSSH(t *testing.T) {
 func TestTokensAgreeWithSSH(t *testing.T) {
 	needSSH(t)
 	r := Resolver{Getenv: os.Getenv}
-	c, err := r.Inspect(t.Context(), "box", Flags{ConfigFile: "/dev/null", Jump: "one,u@two:7", Options: []string{"HostName=h.example", "User=ann", "Port=2001", "HostKeyAlias=k"}})
+	c, err := r.Inspect(t.Context(), "box", Flags{
+		ConfigFile: "/dev/null",
+		Jump:       "one,u@two:7",
+		Options:    []string{"HostName=h.example", "User=ann", "Port=2001", "HostKeyAlias=k"},
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
 	for _, token := range strings.Split("%% %C %d %h %i %j %k %L %l %n %p %r %u", " ") {
-		out, err := exec.CommandContext(t.Context(), "ssh", "-G", "-F", "/dev/null", "-J", "one,u@two:7", "-o", "HostName=h.example", "-o", "User=ann", "-o", "Port=2001",
+		out, err := exec.CommandContext(t.Context(), "ssh", "-G", "-F", "/dev/null", "-J",
+			"one,u@two:7", "-o", "HostName=h.example", "-o", "User=ann", "-o", "Port=2001",
 			"-o", "HostKeyAlias=k", "-o", "ControlPath=/x/"+token, "box").Output()
 		got, xerr := c.expander.file("/x/" + token)
 		switch {

@@ -19,7 +19,10 @@ func chainWithRules(t *testing.T, dest string, f Flags) (*Chain, error) {
 	}
 	rules := []TransportRule{
 		{Hosts: []string{"office.plant.example"}, Transport: Transport{Name: "direct"}},
-		{Hosts: []string{"*.PLANT.example", "!lab?.plant.example"}, Transport: Transport{Name: "socks5", Options: map[string]string{"proxy": "a:1", "user": "u"}}},
+		{
+			Hosts:     []string{"*.PLANT.example", "!lab?.plant.example"},
+			Transport: Transport{Name: "socks5", Options: map[string]string{"proxy": "a:1", "user": "u"}},
+		},
 		{Hosts: []string{"press", "kiosk-*"}, Transport: Transport{Name: "acme"}},
 	}
 	r := Resolver{Getenv: func(string) string { return "" }, TransportRules: func() ([]TransportRule, error) { return rules, nil }}

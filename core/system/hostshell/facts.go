@@ -297,7 +297,8 @@ func platform(system, hardware string) (goos, goarch string) {
 // Supported returns an error if fleet does not run on the host's platform.
 func (f *Facts) Supported() error {
 	if f.GOOS == "" || f.GOARCH == "" {
-		return fault.New(fault.Refused, "unsupported_platform", "unsupported platform %s/%s: fleet runs on linux and darwin, amd64 and arm64, and on linux/arm", f.System, f.Hardware)
+		return fault.New(fault.Refused, "unsupported_platform",
+			"unsupported platform %s/%s: fleet runs on linux and darwin, amd64 and arm64, and on linux/arm", f.System, f.Hardware)
 	}
 	return nil
 }

@@ -9,7 +9,11 @@ import (
 func TestScriptsFlushTheirChanges(t *testing.T) { // R1, R6
 	flushtest.Run(t, func(disk *flushtest.Disk) {
 		dir := disk.Watch(t.TempDir())
-		if _, err := OutputOf(Local{}.Run(t.Context(), Script{Body: Replace, Args: []string{dir + "/file", "0600", "077"}, Input: []byte("text")})); err != nil {
+		if _, err := OutputOf(Local{}.Run(t.Context(), Script{
+			Body:  Replace,
+			Args:  []string{dir + "/file", "0600", "077"},
+			Input: []byte("text"),
+		})); err != nil {
 			t.Fatal(err)
 		}
 		disk.Require(dir + "/file")

@@ -112,7 +112,9 @@ func (h *Remote) Run(ctx context.Context, c sdk.Command) (sdk.Result, error) {
 	}
 	needsTrust := c.AsRoot || len(c.Stdin) > 0
 	if h.Phase == sdk.PhaseUnconfirmed && (needsTrust || h.Allows == nil || !h.Allows(c.Argv)) {
-		return sdk.Result{}, fmt.Errorf("%w: cannot run %q: until the host key is confirmed, a plugin may run only the commands that it has declared, without root and without input", sdk.ErrDenied, c.Argv)
+		return sdk.Result{}, fmt.Errorf(
+			"%w: cannot run %q: until the host key is confirmed, a plugin may run only the commands that it has declared, without root and without input",
+			sdk.ErrDenied, c.Argv)
 	}
 	limit := sdk.ClampRead(c.Limit)
 	s := Script{

@@ -82,7 +82,8 @@ func TestWithoutKeys(t *testing.T) {
 
 // FuzzTracker checks the package's invariant.
 func FuzzTracker(f *testing.F) {
-	for _, s := range []string{"", "\x1b]11;?\a\x1b[6n", "\x1bP1+r\x1bP+q6b\x1b", "\x1b[?1049;1000h\x1b[?25l", "\x1b[?1049h\x1b[?1049l", "\x1b[?2004h\x1b[?10", "\x1b[>7u\x1b[>4;2m\x1b]0;"} {
+	for _, s := range []string{"", "\x1b]11;?\a\x1b[6n", "\x1bP1+r\x1bP+q6b\x1b", "\x1b[?1049;1000h\x1b[?25l",
+		"\x1b[?1049h\x1b[?1049l", "\x1b[?2004h\x1b[?10", "\x1b[>7u\x1b[>4;2m\x1b]0;"} {
 		f.Add(s)
 	}
 	f.Fuzz(func(t *testing.T, output string) {

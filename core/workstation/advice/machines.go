@@ -122,7 +122,10 @@ func (f *Facts) stepsFor(c wire.Concern) []remedy.Step {
 	}
 	explainsAbsence := slices.Contains([]string{wire.ConcernSilent, wire.ConcernDown, wire.ConcernBehind, wire.ConcernMTLS, wire.ConcernRevived}, c.Kind)
 	if m.Presence == wire.Absent && !explainsAbsence {
-		return []remedy.Step{remedy.Fix(m.arg + " is absent, so this is its last known state; bring it back online first").By(atMachine), deletion(m.arg, m.id, m.who)}
+		return []remedy.Step{
+			remedy.Fix(m.arg + " is absent, so this is its last known state; bring it back online first").By(atMachine),
+			deletion(m.arg, m.id, m.who),
+		}
 	}
 	return concernSteps[c.Kind](f, m)
 }
@@ -201,7 +204,10 @@ func (f *Facts) neverChecked(m subject) []remedy.Step {
 		remove.Text = "another machine has replaced it"
 		return []remedy.Step{remove}
 	case m.Admission != nil && m.Admission.Expired:
-		return []remedy.Step{remedy.Fix("its admission has expired; to keep its labels, discard the old file and run", "admit", word(m.Name), "--replace").By(m.who), remove}
+		return []remedy.Step{
+			remedy.Fix("its admission has expired; to keep its labels, discard the old file and run", "admit", word(m.Name), "--replace").By(m.who),
+			remove,
+		}
 	case m.Admission != nil:
 		return []remedy.Step{remedy.Fix("use its admission file to join it before " + printable.Time(m.Admission.ExpiresAt.Time)).By(atMachine), remove}
 	case m.host != "":
@@ -329,7 +335,8 @@ func (f *Facts) stuck(m subject) []remedy.Step {
 		switch {
 		case o.Relay:
 		case o.Code == wire.OrderSurvivors:
-			return append(steps, remedy.Remove("the agent cannot kill the processes of "+o.ID+"; to reboot", "run", m.id, "--repair", "--", "sh", "-c", "reboot || sudo -n reboot").
+			return append(steps, remedy.Remove("the agent cannot kill the processes of "+o.ID+"; to reboot",
+				"run", m.id, "--repair", "--", "sh", "-c", "reboot || sudo -n reboot").
 				By(m.who).Destroying("any unfinished work running on "+m.arg))
 		case o.State != wire.OrderWaiting:
 			return append(steps, remedy.Fix("wait for "+o.ID+", which is still running"),

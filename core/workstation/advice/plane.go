@@ -54,9 +54,13 @@ func (f *Facts) renewal(e wire.Expiry) []remedy.Step {
 	case wire.ExpiryToken:
 		return f.tokenRenewal(e.Name)
 	case wire.ExpiryIntermediate:
-		return []remedy.Step{alertkind.OnPlaneHost(remedy.Fixes, "in a directory that contains root.key, which the fleet account must be able to read", alertkind.AsPlane+"ca renew --root-key root.key && systemctl reload planed")}
+		return []remedy.Step{alertkind.OnPlaneHost(remedy.Fixes, "in a directory that contains root.key, which the fleet account must be able to read",
+			alertkind.AsPlane+"ca renew --root-key root.key && systemctl reload planed")}
 	case wire.ExpiryRoot:
-		return []remedy.Step{alertkind.OnPlaneHost(remedy.Fixes, "create a new root certificate and distribute it to the machines", ""), remedy.Look("for instructions", "help", "rotate", "ca")}
+		return []remedy.Step{
+			alertkind.OnPlaneHost(remedy.Fixes, "create a new root certificate and distribute it to the machines", ""),
+			remedy.Look("for instructions", "help", "rotate", "ca"),
+		}
 	}
 	return []remedy.Step{alertkind.OnPlaneHost(remedy.Fixes, "after renewing the certificate file", "systemctl reload planed")}
 }
@@ -80,7 +84,8 @@ func (f *Facts) tokenRenewal(name string) (steps []remedy.Step) {
 func (f *Facts) joining() (items []Item) {
 	who := f.Caller.member()
 	if n := f.WaitingCopies; n > 0 {
-		items = append(items, item("waiting_copies", phrase.Count(n, "machine waits", "machines wait")+" for approval", remedy.Fix("", "approve", "--waiting").By(who)))
+		items = append(items, item("waiting_copies", phrase.Count(n, "machine waits", "machines wait")+" for approval",
+			remedy.Fix("", "approve", "--waiting").By(who)))
 	}
 	if names := f.Outdated.Images; len(names) > 0 {
 		name := word(names[0])
@@ -90,7 +95,8 @@ func (f *Facts) joining() (items []Item) {
 		}
 		items = append(items, item("outdated_image", phrase.Count(len(names), "outdated image", "outdated images")+": "+someNames(names, len(names)),
 			build.By(who),
-			remedy.Remove("if the image is no longer in use", "image", "retire", name).By(who).Destroying("the ability to join for copies of the image that have not joined yet")))
+			remedy.Remove("if the image is no longer in use", "image", "retire", name).By(who).
+				Destroying("the ability to join for copies of the image that have not joined yet")))
 	}
 	if names := f.Outdated.Admissions; len(names) > 0 {
 		m := f.Machines[names[0]]

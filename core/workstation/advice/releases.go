@@ -89,10 +89,12 @@ func (f *Facts) foreignEntries(r planner.Summary) (items []Item) {
 	show := remedy.Look("", "release", "ls", r.Name)
 	if without != nil {
 		items = append(items, about("release_foreign_entry", what, without, show,
-			remedy.Fix("they need files for their current names or labels; run fleet release sync "+r.Name+" with --each and the directory that contains them").By(f.Caller.member())))
+			remedy.Fix("they need files for their current names or labels; run fleet release sync "+
+				r.Name+" with --each and the directory that contains them").By(f.Caller.member())))
 	}
 	if withEntry != nil {
-		items = append(items, about("release_foreign_entry", what, withEntry, show, remedy.Fix("to replace it", "release", "sync", r.Name).By(f.Caller.member())))
+		items = append(items, about("release_foreign_entry", what, withEntry, show,
+			remedy.Fix("to replace it", "release", "sync", r.Name).By(f.Caller.member())))
 	}
 	return items
 }

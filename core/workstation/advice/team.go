@@ -106,10 +106,12 @@ func (f *Facts) directory() (items []Item) {
 		items = append(items, f.failure("team_unreachable", "this computer may lack changes of your colleagues", t.ExchangeErr, "team", "status"))
 	}
 	if t.Unstored > 0 {
-		items = append(items, item("team_unstored", "your colleagues lack a change from this computer", remedy.Fix("once the depot is reachable", "team", "save")))
+		items = append(items, item("team_unstored", "your colleagues lack a change from this computer",
+			remedy.Fix("once the depot is reachable", "team", "save")))
 	}
 	if t.Unsaved > 0 && f.Caller.IsMember {
-		items = append(items, item("team_unsaved", phrase.Count(t.Unsaved, "change is", "changes are")+" not saved for the team", remedy.Fix("", "team", "save")))
+		items = append(items,
+			item("team_unsaved", phrase.Count(t.Unsaved, "change is", "changes are")+" not saved for the team", remedy.Fix("", "team", "save")))
 	}
 	switch {
 	case t.Forked:
@@ -129,7 +131,8 @@ func (f *Facts) removals() (items []Item) {
 	admin := f.Caller.admin()
 	sync := remedy.Fix("", "team", "sync").By(f.Caller.member())
 	for _, key := range f.Team.FormerKeys {
-		obeying = slices.Concat(obeying, key.Still, withoutEach(key.Maybe, f.Team.namesNotAtPlane())) // a sync cannot reach machines that the plane does not have
+		obeying = slices.Concat(obeying, key.Still,
+			withoutEach(key.Maybe, f.Team.namesNotAtPlane())) // a sync cannot reach machines that the plane does not have
 		keep := remedy.Accept("only if the key was not stolen and should stay there", "team", "sync", "--keep", key.Fingerprint).By(admin)
 		if len(key.Logins) > 0 {
 			items = append(items, about("removed_login", "with "+key.Person+"'s removed key in authorized_keys", key.Logins,
@@ -173,7 +176,8 @@ func (f *Facts) dropKey(names []string, sync remedy.Step) (steps []remedy.Step) 
 	}
 	for _, name := range names {
 		if m, isAway := f.away(name); isAway {
-			return append(steps, remedy.Fix("switch on "+name+"; it drops the key when it comes back online").By(atMachine), deletion(word(name), word(m.ID), f.Caller.manager(m.Owner)))
+			return append(steps, remedy.Fix("switch on "+name+"; it drops the key when it comes back online").By(atMachine),
+				deletion(word(name), word(m.ID), f.Caller.manager(m.Owner)))
 		}
 	}
 	return append(steps, remedy.Fix("then wait for each machine's next check-in"))
@@ -225,8 +229,13 @@ func (f *Facts) lock(key team.FormerKey) remedy.Step {
 		return remedy.Fix("to finish the removal", "team", "rm", word(key.Person), "--key", key.Fingerprint).By(f.Caller.admin())
 	}
 	if key.OnlyOwner {
-		return remedy.Step{Effect: remedy.Removes, Text: "because that user is the only owner", Who: alertkind.PlaneAdmin, Destroys: "all other keys' and users' access to the plane",
-			Command: alertkind.AsPlane + printable.Shell("recover-owner", "--owner", word(key.Plane), "--lock-others")}
+		return remedy.Step{
+			Effect:   remedy.Removes,
+			Text:     "because that user is the only owner",
+			Who:      alertkind.PlaneAdmin,
+			Destroys: "all other keys' and users' access to the plane",
+			Command:  alertkind.AsPlane + printable.Shell("recover-owner", "--owner", word(key.Plane), "--lock-others"),
+		}
 	}
 	return remedy.Remove("", "person", "lock", word(key.Plane)).By(f.Caller.owner()).Destroying("that user's logins, tokens and waiting orders")
 }
@@ -270,7 +279,8 @@ func (f *Facts) differences() (items []Item) {
 	if len(t.OtherSide) > 0 {
 		items = append(items, about("other_list", "with another list", t.OtherSide, f.afterPull(
 			remedy.Fix("to share the missing change", "team", "save", "--all").By("the administrator who last changed the team"),
-			remedy.Remove("if no colleague has that change, and the list is a fork or belongs to another team", withNames(firstFew(t.OtherSide), "team", "sync", "--take-over")...).By(admin).
+			remedy.Remove("if no colleague has that change, and the list is a fork or belongs to another team",
+				withNames(firstFew(t.OtherSide), "team", "sync", "--take-over")...).By(admin).
 				Destroying("that change on these machines, even if it removed a key"))...))
 	}
 	share := remedy.Fix("to share a pending change", "team", "save").By("the colleague who made it")
@@ -300,7 +310,8 @@ func (f *Facts) differences() (items []Item) {
 	if names := t.namesNotAtPlane(); len(names) > 0 {
 		it := about("not_at_plane", "in the team, but not at the plane", names, f.afterPull(
 			remedy.Look("orders cannot reach "+names[0]+", so it still accepts its current keys, including removed ones"),
-			remedy.Remove("if it was deleted, or before it joins again", "delete", word(t.NotAtPlane[0])).By(member).Destroying("its name and labels in the team"))...)
+			remedy.Remove("if it was deleted, or before it joins again",
+				"delete", word(t.NotAtPlane[0])).By(member).Destroying("its name and labels in the team"))...)
 		it.Machines = t.NotAtPlane
 		items = append(items, it)
 	}

@@ -72,7 +72,8 @@ func (f *Finder) openAdmitted(ctx context.Context, m lookup.Machine, known local
 		own.AudienceKey, err = join.Opener(kept).OpenAudienceKey(m.ID, row.SealedAudienceKey)
 	}
 	if err != nil && kept.Secret.Empty() && !slices.Contains(row.Agent.Answers, wire.FeatureProofs) {
-		return known, fault.New(fault.Refused, tooold.CodeAgent, "%s joined with an agent that is too old to share its encryption key with the team", m.Label()).
+		return known, fault.New(fault.Refused, tooold.CodeAgent,
+			"%s joined with an agent that is too old to share its encryption key with the team", m.Label()).
 			WithSteps(
 				remedy.Fix("on the workstation that admitted it", "team", "save"),
 				remedy.Fix("and then", "update", name, "--or-order"),
@@ -80,7 +81,8 @@ func (f *Finder) openAdmitted(ctx context.Context, m lookup.Machine, known local
 	}
 	if err != nil {
 		return known, fault.New(fault.Refused, "address_forged", "cannot use the encryption key that the plane has for %s: %s", m.Label(), err).
-			WithSteps(remedy.Fix("the plane may be compromised; run agentd id --audience on the machine, then run this with the output as ADDRESS", "host", "audience", name, "ADDRESS").WithPlaceholder())
+			WithSteps(remedy.Fix("the plane may be compromised; run agentd id --audience on the machine, then run this with the output as ADDRESS",
+				"host", "audience", name, "ADDRESS").WithPlaceholder())
 	}
 	if own.Signing != "" {
 		if err := f.Plane.Machines().KeepKey(m.ID, own.Signing); err != nil {

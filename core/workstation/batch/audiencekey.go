@@ -65,14 +65,16 @@ func (c *Client) findAudienceKey(ctx context.Context, m lookup.Machine) (order.A
 	}
 	// An old agent cannot print its encryption key, so suggest an update instead.
 	if row, err := c.Client.Machine(ctx, m.ID); err == nil && row.Agent.Version != "" && len(row.Agent.Answers) == 0 {
-		return order.AudienceKey{}, fault.New(fault.Refused, tooold.CodeAgent, "the agent on %s (version %s) or the plane is too old to support orders", m.Label(), printable.Line(row.Agent.Version)).
+		return order.AudienceKey{}, fault.New(fault.Refused, tooold.CodeAgent,
+			"the agent on %s (version %s) or the plane is too old to support orders", m.Label(), printable.Line(row.Agent.Version)).
 			WithSteps(remedy.Fix("", "update", name))
 	}
 	why := "its SSH destination is not known"
 	if err != nil {
 		why = err.Error()
 	}
-	missing := fault.New(fault.Refused, "no_address", "an order for %s requires the machine's encryption key, which fleet cannot fetch over SSH: %s", m.Label(), why)
+	missing := fault.New(fault.Refused, "no_address",
+		"an order for %s requires the machine's encryption key, which fleet cannot fetch over SSH: %s", m.Label(), why)
 
 	reports, _ := c.Client.Signers(ctx, []string{m.ID}) // without a report, the steps are less specific
 	entry, _ := c.Plane.Entries().Get(m.ID)

@@ -103,10 +103,12 @@ func (s *Cancellation) Verdict(stopped bool) error {
 	case refused > 0:
 		return fault.New(fault.Refused, "not_stopped", "cannot stop %s", phrase.Count(refused, "order", "orders")).WithSteps(askSigner)
 	case undoing > 0:
-		return fault.New(fault.NotYet, "not_yet", "%s being undone; using --running again would interrupt the undo", phrase.Count(undoing, "order is", "orders are")).
+		return fault.New(fault.NotYet, "not_yet", "%s being undone; using --running again would interrupt the undo",
+			phrase.Count(undoing, "order is", "orders are")).
 			WithSteps(remedy.Look("", "order", "wait", name))
 	}
-	return fault.New(fault.NotYet, "not_yet", "%s not stopped yet; each machine receives the request after its next check-in", phrase.Count(open, "order has", "orders have")).
+	return fault.New(fault.NotYet, "not_yet", "%s not stopped yet; each machine receives the request after its next check-in",
+		phrase.Count(open, "order has", "orders have")).
 		WithSteps(remedy.Look("", "order", "wait", name))
 }
 

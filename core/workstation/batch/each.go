@@ -95,7 +95,8 @@ func (b *boundedBuffer) Write(p []byte) (int, error) {
 func (d EachDir) Archive(machine string, as wire.Exact) ([]byte, error) {
 	path := filepath.Join(string(d), machine)
 	if !d.has(machine) {
-		return nil, fault.New(fault.NotFound, orderspec.CodeNoEntry, "no order was created because %s has no file named after the machine%s", string(d), orderspec.NearMiss(machine, d.Names()))
+		return nil, fault.New(fault.NotFound, orderspec.CodeNoEntry,
+			"no order was created because %s has no file named after the machine%s", string(d), orderspec.NearMiss(machine, d.Names()))
 	}
 	var archive boundedBuffer
 	packer := filearchive.NewPacker(&archive)
@@ -244,7 +245,8 @@ func (c *Client) ReceiverOf(m lookup.Machine, audienceKey order.AudienceKey, wit
 	oneTime, err := p.Admissions().OneTimeKeys(m.ID)
 	to.OneTime = oneTime.AudienceKey
 	if !withEach && audienceKey == oneTime.AudienceKey {
-		to.Unjoined = fault.New(fault.Refused, orderspec.CodeWithheld, "no order was created because anyone with the admission file could read the --each file").
+		to.Unjoined = fault.New(fault.Refused, orderspec.CodeWithheld,
+			"no order was created because anyone with the admission file could read the --each file").
 			WithSteps(remedy.Fix("wait until the machine has joined, or accept the risk with --with-each"))
 	}
 	return to, err
@@ -266,7 +268,8 @@ func knownName(p *localstate.Plane, m lookup.Machine) (string, error) {
 		return "", p.Membership().OrPull(unnamed)
 	}
 	if known.Name != m.Name {
-		renamed := fault.New(fault.Refused, "renamed", "no order was created because the machine is named %q on the plane, but %q on this workstation", printable.Line(m.Name), known.Name).
+		renamed := fault.New(fault.Refused, "renamed",
+			"no order was created because the machine is named %q on the plane, but %q on this workstation", printable.Line(m.Name), known.Name).
 			WithSteps(remedy.Fix("if the plane's name is right, run", "rename", m.ID, m.Name))
 		return "", p.Membership().OrPull(renamed)
 	}

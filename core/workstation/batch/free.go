@@ -219,7 +219,9 @@ func (c *Client) FreeCancelled(ctx context.Context, found *Found) (freed int, er
 
 // freeUploads deletes each selected upload that is incomplete, or whose batch has ended and satisfies "finished". It
 // returns how many it deleted. d may be nil.
-func (f *Finder) freeUploads(ctx context.Context, d *localstate.Depot, selected func(*Upload) bool, finished func(context.Context, wire.Batch) bool) (freed int, err error) {
+func (f *Finder) freeUploads(
+	ctx context.Context, d *localstate.Depot, selected func(*Upload) bool, finished func(context.Context, wire.Batch) bool,
+) (freed int, err error) {
 	builtIn, isBuiltIn := d.BuiltIn()
 	if !isBuiltIn || !slices.ContainsFunc(f.Store.Uploads(d), selected) {
 		return 0, nil

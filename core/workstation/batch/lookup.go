@@ -156,7 +156,9 @@ func (f *Finder) Batch(ctx context.Context, ref Reference) (*wire.Batch, error) 
 	for _, b := range batches {
 		submitters = append(submitters, b.Submitter)
 	}
-	if i := slices.IndexFunc(batches, func(b wire.Batch) bool { return wire.ActorName(b.Actor, b.Submitter) == ref.Person }); i >= 0 && !slices.Contains(submitters, ref.Person) {
+	if i := slices.IndexFunc(batches, func(b wire.Batch) bool {
+		return wire.ActorName(b.Actor, b.Submitter) == ref.Person
+	}); i >= 0 && !slices.Contains(submitters, ref.Person) {
 		return &batches[i], nil // ref.Person names a job, not the user who owns the batch
 	}
 	submitter, err := f.chooseSubmitter(ctx, ref, submitters)

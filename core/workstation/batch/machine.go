@@ -41,7 +41,8 @@ func machineForOrders(ctx context.Context, p *localstate.Plane, client *planecli
 		l, addressed, local = p.Links().Find(word, true)
 	}
 	if !addressed && local == nil {
-		local = fault.Of(err).WithSteps(remedy.Fix("a token needs --scope read to look up machines; without that scope, use the exact name of a machine that is linked or was recorded with fleet host audience"))
+		local = fault.Of(err).WithSteps(remedy.Fix(
+			"a token needs --scope read to look up machines; without that scope, use the exact name of a machine that is linked or was recorded with fleet host audience"))
 	}
 	return lookup.Machine{ID: l.Machine, Name: l.Name}, local
 }

@@ -157,7 +157,8 @@ func (a *Addressee) checkOpensBefore(expires, now time.Time, advice string) erro
 	if w.Window.IsZero() || w.mayOpenBetween(laterOf(now, notBefore), expires) {
 		return nil
 	}
-	return fault.New(fault.Refused, CodeWindowUnusable, "no order was created because it would expire at %s, before its window %s", expires.Local().Format(time.DateTime), w.Describe(notBefore)).
+	return fault.New(fault.Refused, CodeWindowUnusable, "no order was created because it would expire at %s, before its window %s",
+		expires.Local().Format(time.DateTime), w.Describe(notBefore)).
 		WithSteps(remedy.Fix(advice), remedy.Fix("or start immediately with --window any"))
 }
 

@@ -25,7 +25,8 @@ type Member struct {
 // MayHaveRun returns the error for an order whose outcome is unknown because the plane was restored from a backup.
 func MayHaveRun(o wire.OrderRecord) error {
 	name := phrase.OrderName(o)
-	return fault.New(fault.Failure, o.Code, "order %s may have run: the plane was restored from a backup, and the machine has not reported the outcome yet", name).
+	return fault.New(fault.Failure, o.Code,
+		"order %s may have run: the plane was restored from a backup, and the machine has not reported the outcome yet", name).
 		WithSteps(remedy.Look("the plane will ask the machine at its next check-in; to see the result", "order", "show", name))
 }
 

@@ -116,7 +116,8 @@ func ReserveRelays(ctx context.Context, progress Printer, client *depot.Client, 
 	}
 	room, err := depot.BuiltIn{Client: client}.ReserveRelays(ctx, need)
 	if errors.Is(err, depot.ErrNoRelays) {
-		err = fault.New(fault.Refused, "depot_too_old", "%w", err).WithSteps(remedy.Fix("ask the depot's operator to install the new depotd and run systemctl restart depotd"))
+		err = fault.New(fault.Refused, "depot_too_old", "%w", err).
+			WithSteps(remedy.Fix("ask the depot's operator to install the new depotd and run systemctl restart depotd"))
 	}
 	return room, localstate.DepotFault(err)
 }

@@ -42,7 +42,8 @@ func (f *Finder) FindNamed(ctx context.Context, word string) (*Named, error) {
 		}
 	}
 	if whole.Batch == nil {
-		return nil, fault.New(fault.Refused, planeclient.CodeNoBatches, "cannot retry %s because the plane did not support batches when it was submitted", word).
+		return nil, fault.New(fault.Refused, planeclient.CodeNoBatches,
+			"cannot retry %s because the plane did not support batches when it was submitted", word).
 			WithSteps(remedy.Fix("submit the command again with a different --id"))
 	}
 	return &Named{found: found, whole: whole}, nil

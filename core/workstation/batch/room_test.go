@@ -18,7 +18,8 @@ func TestOlderAgentGetsNoPresignedPuts(t *testing.T) {
 	b.Depot = &localstate.Depot{Storage: &s3.Bucket{Uploads: s3.Puts}}
 	job := new(Job)
 	addressees := []*Addressee{{Machine: b.machines[0], job: job}, {Machine: b.machines[1], job: job, withoutPuts: tooold.Agent("box1", forPuts)}}
-	if able, err := b.ableToUpload(addressees); err != nil || len(able) != 1 || able[0] != addressees[0] || !strings.Contains(b.notes.String(), "box1 is too old") {
+	if able, err := b.ableToUpload(addressees); err != nil || len(able) != 1 ||
+		able[0] != addressees[0] || !strings.Contains(b.notes.String(), "box1 is too old") {
 		t.Errorf("want one machine and a note, got %d, %v, %q", len(able), err, &b.notes)
 	}
 	job.Work.Fetch = []wire.Exact{"log"}

@@ -76,7 +76,8 @@ func (p *Plan) signOrders(ctx context.Context, addressees []*Addressee, now time
 		return err
 	}
 	if touches := len(alone) + min(len(together), 1); touch && touches > 1 {
-		c.Progress.Notef("fleet: you will need to touch your security key %d times, because an older agent or plane requires a separate signature for each order", touches)
+		c.Progress.Notef(
+			"fleet: you will need to touch your security key %d times, because an older agent or plane requires a separate signature for each order", touches)
 	}
 	if err := c.signTogether(together, "the order for", touch, p.drafts...); err != nil {
 		return err

@@ -51,7 +51,8 @@ func (c *Client) prepareSpace(ctx context.Context, job *Job) error {
 	for _, space := range c.ownSpaces(ctx) {
 		if size > space.FilesLimitBytes {
 			return fault.New(fault.Refused, "depot_refused", "the files total %s, but the depot accepts at most %s from this key; nothing was uploaded",
-				printable.Size(size), printable.Size(space.FilesLimitBytes)).WithSteps(remedy.Fix("the depot's operator can free disk space or raise --max-gib"))
+				printable.Size(size), printable.Size(space.FilesLimitBytes)).
+				WithSteps(remedy.Fix("the depot's operator can free disk space or raise --max-gib"))
 		}
 		space.UsedBytes += size
 		crowded = crowded || space.IsCrowded()

@@ -53,7 +53,13 @@ func (c *Client) stopOrders(ctx context.Context, machines []lookup.Machine, orde
 }
 
 func (a *Addressee) stopText(now time.Time) *wire.OrderStop {
-	return &wire.OrderStop{Schema: wire.SchemaStopText, Order: a.Order.ID, Machine: a.ID, Audience: a.audienceKey.Audience, SignedAt: wire.HashedTime{Time: now}}
+	return &wire.OrderStop{
+		Schema:   wire.SchemaStopText,
+		Order:    a.Order.ID,
+		Machine:  a.ID,
+		Audience: a.audienceKey.Audience,
+		SignedAt: wire.HashedTime{Time: now},
+	}
 }
 
 func (c *Client) signStops(addressees []*Addressee, now time.Time) error {

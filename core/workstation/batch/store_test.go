@@ -24,7 +24,15 @@ func newStore(t *testing.T) *Store {
 }
 
 func submissionOf(batch, machine string, argv []wire.Exact) *LocalRecord {
-	return &LocalRecord{Submission: Submission{Batch: batch, Submitter: "dana", At: time.Now(), FirstOrder: batch, Order: batch, Machines: []string{machine}, Work: orderspec.Work{Argv: argv}}}
+	return &LocalRecord{Submission: Submission{
+		Batch:      batch,
+		Submitter:  "dana",
+		At:         time.Now(),
+		FirstOrder: batch,
+		Order:      batch,
+		Machines:   []string{machine},
+		Work:       orderspec.Work{Argv: argv},
+	}}
 }
 
 func commandOf(store *Store, machine, id string) []wire.Exact {

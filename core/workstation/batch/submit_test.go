@@ -177,7 +177,8 @@ func TestLargeBatchIsSentInParts(t *testing.T) {
 			if _, err := b.submit(t, strings.Repeat("#", x.script)); err != nil {
 				t.Fatal(err)
 			}
-			if len(b.parts) != 2 || len(b.parts[0].Orders)+len(b.parts[1].Orders) != x.machines || b.parts[0].Size != x.machines || b.largest > wire.MaxBatchPartBytes {
+			if len(b.parts) != 2 || len(b.parts[0].Orders)+len(b.parts[1].Orders) != x.machines ||
+				b.parts[0].Size != x.machines || b.largest > wire.MaxBatchPartBytes {
 				t.Errorf("%d parts of at most %d bytes", len(b.parts), b.largest)
 			}
 			if records := b.Store.Records().Of("b"); len(records) != 1 || len(records[0].Machines) != x.machines {

@@ -69,7 +69,8 @@ func (v Values) Match(s *Submission) error {
 		return nil
 	}
 	return fault.Usagef("cannot repeat the batch %s: %s", s.Batch, strings.Join(problems, "; ")).
-		WithSteps(remedy.Fix("fleet does not store variables or standard input, so you must supply the same ones when retrying; to change them, submit a new batch"))
+		WithSteps(
+			remedy.Fix("fleet does not store variables or standard input, so you must supply the same ones when retrying; to change them, submit a new batch"))
 }
 
 // variables returns the variables as one text. Names and values contain no zero byte.

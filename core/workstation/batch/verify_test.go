@@ -125,7 +125,14 @@ func TestKeyBindsLaterOrdersUntilAgentStopsSigning(t *testing.T) { // R39
 		}
 	}
 	for order, from := range map[string]time.Duration{"earlier": -time.Hour, "later": time.Hour} {
-		s := &Submission{Batch: order, Order: order, FirstOrder: order, At: time.Now().Add(from), Machines: []string{machine}, Work: orderspec.Work{Argv: []wire.Exact{"true"}}}
+		s := &Submission{
+			Batch:      order,
+			Order:      order,
+			FirstOrder: order,
+			At:         time.Now().Add(from),
+			Machines:   []string{machine},
+			Work:       orderspec.Work{Argv: []wire.Exact{"true"}},
+		}
 		if err := store.keepRecord(&LocalRecord{Submission: *s}); err != nil {
 			t.Fatal(err)
 		}

@@ -158,7 +158,8 @@ func DepotFault(err error) error {
 	case errors.As(err, new(*fault.Error)):
 		return err
 	case errors.Is(err, depot.ErrPin):
-		return fault.New(fault.Refused, "depot_pin", "%w", err).WithHint("if the depot has a new certificate, run fleet depot use with its pin\n%s", phrase.PullHint)
+		return fault.New(fault.Refused, "depot_pin", "%w", err).
+			WithHint("if the depot has a new certificate, run fleet depot use with its pin\n%s", phrase.PullHint)
 	case errors.Is(err, depot.ErrNotReader), errors.Is(err, depot.ErrUnsigned):
 		return fault.Of(err).WithHint(phrase.PullHint)
 	case errors.Is(err, depot.ErrNoShelf), errors.Is(err, depot.ErrNoDirectories), errors.Is(err, depot.ErrNoOwnTeams),

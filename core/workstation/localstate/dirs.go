@@ -85,7 +85,8 @@ func (d Dirs) accountState() (string, error) {
 		}
 	}
 	// Suggest another directory, because an account in a container often has no writable home directory.
-	return "", fault.New(fault.Failure, fault.CodeFailure, "%w", fmt.Errorf("%w: %w", errNoState, err)).WithHint("set XDG_STATE_HOME to a directory that you can write to")
+	return "", fault.New(fault.Failure, fault.CodeFailure, "%w", fmt.Errorf("%w: %w", errNoState, err)).
+		WithHint("set XDG_STATE_HOME to a directory that you can write to")
 }
 
 var errNoState = errors.New("cannot store state")

@@ -4,7 +4,13 @@ import "testing"
 
 func TestFindLinkOfPlaneAgreesWithSearch(t *testing.T) {
 	p := &Plane{dir: t.TempDir()}
-	links := []Link{{Machine: "m_1", Name: "web"}, {Machine: "m_2", Name: "web-2"}, {Machine: "m_3", Name: "twin"}, {Machine: "m_4", Name: "twin"}, {Machine: "m_5", Name: "db"}}
+	links := []Link{
+		{Machine: "m_1", Name: "web"},
+		{Machine: "m_2", Name: "web-2"},
+		{Machine: "m_3", Name: "twin"},
+		{Machine: "m_4", Name: "twin"},
+		{Machine: "m_5", Name: "db"},
+	}
 	if err := p.Links().SaveAll(t.Context(), links); err != nil {
 		t.Fatal(err)
 	}

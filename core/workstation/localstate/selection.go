@@ -26,7 +26,8 @@ func (s Selection) Open(ctx context.Context, d Dirs) (*Plane, error) {
 	}
 	p, err := d.OpenPlane(s.URL)
 	if errors.Is(err, ErrNoPlane) && s.HasToken {
-		err = fault.Of(err).WithHint("to use the token without a login, set FLEET_PLANE to the plane's URL and FLEET_CA_PIN to the pin that planed status prints")
+		err = fault.Of(err).
+			WithHint("to use the token without a login, set FLEET_PLANE to the plane's URL and FLEET_CA_PIN to the pin that planed status prints")
 	}
 	return p, err
 }

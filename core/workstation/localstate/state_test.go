@@ -198,7 +198,11 @@ func TestDirsRefuseSymlinksAndOpenModes(t *testing.T) {
 }
 
 func TestNormalURLRefusesOtherURLs(t *testing.T) {
-	for in, want := range map[string]string{"https://A.b:443/": "https://a.b", "https://10.0.0.1:8443": "https://10.0.0.1:8443", "https://[::1]:8443": "https://[::1]:8443"} {
+	for in, want := range map[string]string{
+		"https://A.b:443/":      "https://a.b",
+		"https://10.0.0.1:8443": "https://10.0.0.1:8443",
+		"https://[::1]:8443":    "https://[::1]:8443",
+	} {
 		if got, err := NormalURL(in); err != nil || got != want {
 			t.Errorf("%s: NormalURL: got %s, error %v; want %v and no error", in, got, err, want)
 		}

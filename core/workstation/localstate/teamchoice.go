@@ -142,7 +142,8 @@ func (s Membership) Forget(ctx context.Context) error {
 }
 
 func (s Membership) removeTeamFiles() error {
-	return errors.Join(durable.Remove(s.plane.file(teamChainedFile)), durable.Remove(s.plane.file(teamSharedFile)), durable.Remove(s.plane.file(teamChoiceFile)))
+	return errors.Join(durable.Remove(s.plane.file(teamChainedFile)),
+		durable.Remove(s.plane.file(teamSharedFile)), durable.Remove(s.plane.file(teamChoiceFile)))
 }
 
 // ForgetKeepingMachines is like Forget, but keeps the team's links, encryption keys and signing keys as local records.

@@ -104,9 +104,11 @@ func (s Lists) laterListAt(party string) *fault.Error {
 		remedy.Look("fleet team sync --take-over replaces only the other branch of a fork, never a newer version of your member list"),
 	}
 	if s.plane.Membership().FollowsDepot() {
-		return fault.New(fault.Refused, "team_list_older", "%s has a member list that this workstation has not received from the depot, so fleet will not sign or encrypt anything for the team", party).
+		return fault.New(fault.Refused, "team_list_older",
+			"%s has a member list that this workstation has not received from the depot, so fleet will not sign or encrypt anything for the team", party).
 			WithSteps(remedy.Fix("to upload it", "team", "status").By("the administrator who changed the member list")).AddSteps(ifLost...)
 	}
-	return fault.New(fault.Refused, "team_list_older", "%s has a member list that this workstation does not have, so fleet will not encrypt anything for the team", party).
+	return fault.New(fault.Refused, "team_list_older",
+		"%s has a member list that this workstation does not have, so fleet will not encrypt anything for the team", party).
 		WithSteps(PullStep).AddSteps(ifLost...)
 }

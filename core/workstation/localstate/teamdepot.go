@@ -108,7 +108,8 @@ func (d *Depot) addTeam(dirs Dirs, v *teamdir.View, signPass func(message []byte
 		return err
 	}
 	d.Key = d.Key.With(teamKeys)
-	if invited != nil && !slices.Contains(v.Readers(), d.Key.Reader()) { // prefer the invitation's key, the only one that the job's next container will still have
+	if invited != nil &&
+		!slices.Contains(v.Readers(), d.Key.Reader()) { // prefer the invitation's key, the only one that the job's next container will still have
 		d.Key = invited.With([]*depot.Key{d.Key})
 	}
 	d.KeyAdvice = dirs.TeamKeyAdvice(v)

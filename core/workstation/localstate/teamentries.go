@@ -90,7 +90,8 @@ func (s Entries) CheckNameIsFree(machine, name string) error {
 		}
 	}
 	for _, id := range s.plane.team.byName[name] {
-		if id != machine && !s.plane.Changes().Has(TeamChange{Kind: ChangeName, Subject: id}) && !s.plane.Changes().Has(TeamChange{Kind: ChangeDeleted, Subject: id}) {
+		if id != machine && !s.plane.Changes().Has(TeamChange{Kind: ChangeName, Subject: id}) &&
+			!s.plane.Changes().Has(TeamChange{Kind: ChangeDeleted, Subject: id}) {
 			return fault.New(fault.Refused, CodeNameTaken, "machine %s in the team is already named %s", id, name).
 				WithSteps(remedy.Remove("names must be unique within a team, so choose another; if that machine no longer exists, run", "delete", id).
 					Destroying("the machine's labels, waiting orders and access"))

@@ -94,5 +94,7 @@ func (d Dirs) TeamKeyAdvice(v *teamdir.View) string {
 	if !slices.Contains(v.Chain.Unsealed, own.Reader()) { // the directory has a key file for this workstation, but it is damaged
 		save += " --all"
 	}
-	return fmt.Sprintf("this workstation does not have the team's key, which decrypts releases, images and earlier output; push, then ask %s to pull, run %s, and push", strings.Join(holders, " or "), save)
+	return fmt.Sprintf(
+		"this workstation does not have the team's key, which decrypts releases, images and earlier output; push, then ask %s to pull, run %s, and push",
+		strings.Join(holders, " or "), save)
 }

@@ -83,7 +83,8 @@ func disputed(p *localstate.Plane, name string, d localstate.Dispute) *fault.Err
 	if p.Team() != nil {
 		hint = "update your copy of the team's directory; if that does not help, use the ID, and give each machine its name with fleet rename"
 	}
-	return fault.New(fault.Usage, "ambiguous", "%q is ambiguous: the plane uses this name for machine %s, but this workstation uses it for machine %s", name, d.AtPlane, d.Linked).
+	return fault.New(fault.Usage, "ambiguous",
+		"%q is ambiguous: the plane uses this name for machine %s, but this workstation uses it for machine %s", name, d.AtPlane, d.Linked).
 		WithHint("%s", hint)
 }
 

@@ -46,7 +46,9 @@ func labelWord(labels map[string]string, key string) string {
 // CheckedPlaces returns the machines that match a filter by either copy of their labels, the plane's or the signed one.
 // If the copies differ in a label that the selector uses, leftOut holds an error under that machine's ID, and the
 // caller must skip it.
-func CheckedPlaces(ctx context.Context, p *localstate.Plane, client *planeclient.Client, f wire.MachineFilter) (list []wire.MachinePlace, leftOut map[string]error, err error) {
+func CheckedPlaces(
+	ctx context.Context, p *localstate.Plane, client *planeclient.Client, f wire.MachineFilter,
+) (list []wire.MachinePlace, leftOut map[string]error, err error) {
 	signed, err := p.Entries().SignedLabels()
 	if err != nil {
 		return nil, nil, err
@@ -71,7 +73,13 @@ func CheckedPlaces(ctx context.Context, p *localstate.Plane, client *planeclient
 
 // hasAllSigned reports whether "list" includes every machine whose signed labels match the selector, apart from those
 // that the plane no longer has. If not, the plane's labels are hiding a machine.
-func hasAllSigned(ctx context.Context, client *planeclient.Client, list []wire.MachinePlace, selector wire.LabelSelector, signed map[string]map[string]string) bool {
+func hasAllSigned(
+	ctx context.Context,
+	client *planeclient.Client,
+	list []wire.MachinePlace,
+	selector wire.LabelSelector,
+	signed map[string]map[string]string,
+) bool {
 	listed := make(map[string]bool, len(list))
 	for _, m := range list {
 		listed[m.ID] = true
@@ -87,7 +95,13 @@ func hasAllSigned(ctx context.Context, client *planeclient.Client, list []wire.M
 }
 
 // comparePlaces is CheckedPlaces for the machines that the plane lists for f.
-func comparePlaces(ctx context.Context, client *planeclient.Client, f wire.MachineFilter, selector wire.LabelSelector, signed map[string]map[string]string) (list []wire.MachinePlace, leftOut map[string]error, err error) {
+func comparePlaces(
+	ctx context.Context,
+	client *planeclient.Client,
+	f wire.MachineFilter,
+	selector wire.LabelSelector,
+	signed map[string]map[string]string,
+) (list []wire.MachinePlace, leftOut map[string]error, err error) {
 	leftOut = map[string]error{}
 	_, err = client.EachMachine(ctx, f, func(m wire.Machine, _ int) error {
 		own := signed[m.ID]
@@ -123,7 +137,8 @@ func LeaveOutUnmatched(p *localstate.Plane, text string, machines []*Machine) er
 	}
 	for _, m := range machines {
 		if own := signed[m.ID]; own != nil && !selector.Match(own) {
-			m.LeftOut = fault.New(fault.Refused, "label_disputed", "left out: the machine's labels in the team's directory do not match %s", printable.Shell(text))
+			m.LeftOut = fault.New(fault.Refused, "label_disputed",
+				"left out: the machine's labels in the team's directory do not match %s", printable.Shell(text))
 		}
 	}
 	return nil

@@ -32,7 +32,8 @@ func (b *Book) planAbort(ctx context.Context, r *history.Release, rollback plann
 		if len(late) == 0 {
 			return orders.Apply(ctx)
 		}
-		b.client.Progress.Notef("fleet: these machines just started installing %s and will also be rolled back: %s", rollback.From.Mark(), phrase.Names(history.NamesOf(late)))
+		b.client.Progress.Notef("fleet: these machines just started installing %s and will also be rolled back: %s",
+			rollback.From.Mark(), phrase.Names(history.NamesOf(late)))
 		more, err := b.planReturnOf(ctx, r, rollback, window, slices.Concat(planned, late))
 		if err != nil {
 			return Sent{}, err
@@ -59,7 +60,13 @@ func (b *Book) planAbortAndReturn(ctx context.Context, r *history.Release, rollb
 }
 
 // planReturnOf is planReturn for some of the rollback's machines.
-func (b *Book) planReturnOf(ctx context.Context, r *history.Release, rollback planner.Rollback, window orderspec.Window, machines []*history.Machine) (*Plan, error) {
+func (b *Book) planReturnOf(
+	ctx context.Context,
+	r *history.Release,
+	rollback planner.Rollback,
+	window orderspec.Window,
+	machines []*history.Machine,
+) (*Plan, error) {
 	if len(machines) == 0 {
 		return emptyPlan(rollback.To.Mark()), nil
 	}

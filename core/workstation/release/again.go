@@ -32,7 +32,8 @@ func (b *Book) prepareAgain(ctx context.Context, r *history.Release, opts *Sync)
 	}
 	for _, m := range machines {
 		if m.Lost {
-			b.client.Progress.Notef("%s will not get its per-machine file until its next version, because the depot has lost %s", m.DisplayName(), phrase.Clean(m.Has.String()))
+			b.client.Progress.Notef("%s will not get its per-machine file until its next version, because the depot has lost %s",
+				m.DisplayName(), phrase.Clean(m.Has.String()))
 		}
 	}
 	return nil

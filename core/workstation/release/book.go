@@ -29,7 +29,8 @@ type Book struct {
 func checkSetUp(client *batch.Client) error {
 	switch team := client.Plane.Team(); {
 	case team == nil:
-		return fault.New(fault.Refused, "no_team", "releases require a team, even for a single user").WithSteps(remedy.Fix("", "team", "init", "DIR").WithPlaceholder())
+		return fault.New(fault.Refused, "no_team", "releases require a team, even for a single user").
+			WithSteps(remedy.Fix("", "team", "init", "DIR").WithPlaceholder())
 	case !team.Mode().HasChain():
 		return fault.New(fault.Refused, "team_not_upgraded", "releases require an upgraded team").WithSteps(remedy.Fix("", "team", "upgrade"))
 	case client.Depot == nil:

@@ -142,7 +142,8 @@ func (s *sender) sealFor(ctx context.Context, source batch.EachSource, machines 
 		if err != nil {
 			continue
 		}
-		if _, err := source(to); err != nil && !slices.Contains([]string{orderspec.CodeNoEntry, orderspec.CodeEntryAmbiguous, orderspec.CodeWithheld, wire.OrderEntryOlder}, fault.CodeOf(err)) {
+		if _, err := source(to); err != nil &&
+			!slices.Contains([]string{orderspec.CodeNoEntry, orderspec.CodeEntryAmbiguous, orderspec.CodeWithheld, wire.OrderEntryOlder}, fault.CodeOf(err)) {
 			return err
 		}
 	}

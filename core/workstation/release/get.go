@@ -33,7 +33,8 @@ func (b *Book) Get(ctx context.Context, r *history.Release, version, dir string,
 	v := r.LastNamed(version)
 	if version == "" {
 		if err := r.CheckComplete(); err != nil {
-			return wire.ReleaseMark{}, fault.Of(err).WithSteps(remedy.Fix("specify a version that is in the depot", "release", "get", r.Name+"=VERSION", "DIR").WithPlaceholder())
+			return wire.ReleaseMark{}, fault.Of(err).
+				WithSteps(remedy.Fix("specify a version that is in the depot", "release", "get", r.Name+"=VERSION", "DIR").WithPlaceholder())
 		}
 		v = cmp.Or(r.LastGood(), r.Latest())
 	}

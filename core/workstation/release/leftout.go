@@ -58,7 +58,8 @@ func (b *Book) findLeftOut(ctx context.Context, name string, s history.Selection
 
 func (b *Book) warnLeftOut(name string, names []string) {
 	if len(names) > 0 {
-		b.client.Progress.Notef("fleet: %s skips %s, whose labels or names the team has not signed; %s, then see fleet team status", name, phrase.Names(names), phrase.PullHint)
+		b.client.Progress.Notef("fleet: %s skips %s, whose labels or names the team has not signed; %s, then see fleet team status",
+			name, phrase.Names(names), phrase.PullHint)
 	}
 }
 

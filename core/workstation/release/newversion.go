@@ -182,7 +182,9 @@ func (s *sender) dropRefused(ctx context.Context, r *history.Release, v *history
 	parts = slices.DeleteFunc(parts, func(o history.Object) bool {
 		return o.Release != r.Name || o.Number != v.Number || o.Kind == history.KindIndex
 	})
-	isStored := slices.ContainsFunc(parts, func(o history.Object) bool { return o.Kind == history.KindVersion }) // the first request succeeded, and its retry was refused
+	isStored := slices.ContainsFunc(parts, func(o history.Object) bool {
+		return o.Kind == history.KindVersion
+	}) // the first request succeeded, and its retry was refused
 	if err == nil && !isStored {
 		err = s.shelf.Remove(ctx, r, parts)
 	}

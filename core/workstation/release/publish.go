@@ -94,7 +94,13 @@ func (b *Book) planDraft(ctx context.Context, r *history.Release, draft Draft, m
 			return nil, err
 		}
 	}
-	work := &history.Body{Work: draft.Job.Work, Env: draft.Job.Values.Env, Input: draft.Job.Values.Input, Pacing: draft.Pacing(len(planner.Unfrozen(r, machines, draft.Machines))), Machines: draft.Machines}
+	work := &history.Body{
+		Work:     draft.Job.Work,
+		Env:      draft.Job.Values.Env,
+		Input:    draft.Job.Values.Input,
+		Pacing:   draft.Pacing(len(planner.Unfrozen(r, machines, draft.Machines))),
+		Machines: draft.Machines,
+	}
 	work.Work.InTurn = true
 	work.PlainEnv = len(work.Env) > 0 && !draft.HasEnvFile
 	earlier, err := b.findRepeated(r, draft, work)

@@ -119,11 +119,13 @@ func (s *syncRun) noteLeftAlone(moves map[string]planner.Move) {
 	name := s.release.Name
 	notef := s.client.Progress.Notef
 	for _, m := range s.needs.CannotLeave {
-		notef("fleet: %s still runs the health check for %s because its agent or the plane is too old; after updating, run: fleet release sync", m.DisplayName(), name)
+		notef("fleet: %s still runs the health check for %s because its agent or the plane is too old; after updating, run: fleet release sync",
+			m.DisplayName(), name)
 	}
 	for _, m := range s.needs.Concerned {
 		if move, moved := moves[m.ID]; moved && move.Entry.Name == "" {
-			notef("fleet: warning: %s no longer has the name or label %s and needs a new per-machine file for %s; add it with: fleet release sync %[3]s --each DIR", m.DisplayName(), move.Left, name)
+			notef("fleet: warning: %s no longer has the name or label %s and needs a new per-machine file for %s; add it with: fleet release sync %[3]s --each DIR",
+				m.DisplayName(), move.Left, name)
 		}
 	}
 	if s.needs.NoGood {

@@ -130,13 +130,16 @@ func unconfirmedTeam(dir, pin string) error {
 	switch {
 	case pin == "":
 		return fault.New(fault.NeedPerson, CodeUnconfirmed, "this workstation has not verified the team in %s", dir).
-			WithSteps(remedy.Fix("ask an administrator to run fleet team status; then pass the pin with --team-pin, or the administrator's fingerprint with --team-admin"))
+			WithSteps(remedy.Fix(
+				"ask an administrator to run fleet team status; then pass the pin with --team-pin, or the administrator's fingerprint with --team-admin"))
 	case strings.HasPrefix(pin, "sha256:"):
 		return fault.New(fault.Refused, "team_pin_mismatch", "%s has no valid member list with the pin %s", dir, pin).
-			WithSteps(remedy.Fix("update your copy of the directory, and compare the pin with the output of fleet team status on an administrator's workstation"))
+			WithSteps(
+				remedy.Fix("update your copy of the directory, and compare the pin with the output of fleet team status on an administrator's workstation"))
 	}
 	return fault.New(fault.Refused, "team_admin_mismatch", "the key %s has not signed any member list in %s", pin, dir).
-		WithSteps(remedy.Fix("update your copy of the directory, and compare the fingerprint with the output of fleet team status on an administrator's workstation"))
+		WithSteps(
+			remedy.Fix("update your copy of the directory, and compare the fingerprint with the output of fleet team status on an administrator's workstation"))
 }
 
 // writeDerived writes the state files that other commands read. It writes the view last, because commands take an

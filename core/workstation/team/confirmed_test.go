@@ -36,7 +36,10 @@ func TestOnlyKeyThatNeverCountedNeedsNoConfirmation(t *testing.T) { // R49
 		"on the machine":     {elsewhere, "here", "stu", nil, false},
 		"in authorized_keys": {elsewhere, "here", "sam", []string{"stu"}, false},
 	} {
-		report := wire.MachineSigners{Signers: []wire.ReportedSigner{{Fingerprint: c.signer, Kind: wire.SignerLimited}}, Team: &wire.TeamReport{Logins: c.logins}}
+		report := wire.MachineSigners{
+			Signers: []wire.ReportedSigner{{Fingerprint: c.signer, Kind: wire.SignerLimited}},
+			Team:    &wire.TeamReport{Logins: c.logins},
+		}
 		if neverCounted(c.rights, c.address, report) != c.want {
 			t.Errorf("%s: want %t", name, c.want)
 		}
@@ -85,7 +88,10 @@ func TestMachineConfirmsRemoval(t *testing.T) { // R49
 	viewer.OrdersOnly = true
 	viewer.Limits = &wire.SignerLimits{View: true}
 	inForce := chainOf(t,
-		teamlist.Roster{Members: []teamlist.Member{{Name: "viewer", Keys: []string{teamdir.KeyLine(viewer, "viewer")}}}, Former: []teamlist.Former{former("ira", 1), former("kept", 2)}},
+		teamlist.Roster{
+			Members: []teamlist.Member{{Name: "viewer", Keys: []string{teamdir.KeyLine(viewer, "viewer")}}},
+			Former:  []teamlist.Former{former("ira", 1), former("kept", 2)},
+		},
 		teamlist.Roster{Former: []teamlist.Former{former("ira", 2), former("kept", 2), former("viewer", 2)}, Kept: []string{fp("kept")}})
 	before := string(inForce.Lists()[0].Digest)
 	after := string(inForce.Head.Digest)

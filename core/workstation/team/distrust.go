@@ -62,7 +62,8 @@ func (r *Removal) noteImages(s Printer, images []teamdir.Image) {
 	for _, image := range images {
 		if image.By == r.Name && !image.Retired && !named[image.Name] {
 			named[image.Name] = true
-			s.Notef("%s built the image %s; if the image file was still on a stolen workstation, run: fleet image retire %s", r.Name, image.Name, printable.Shell(image.Name))
+			s.Notef("%s built the image %s; if the image file was still on a stolen workstation, run: fleet image retire %s",
+				r.Name, image.Name, printable.Shell(image.Name))
 		}
 	}
 }

@@ -97,7 +97,8 @@ func (c depotChoice) explain(out Printer) {
 	case c == depotChoice{}:
 		return
 	case c.after == c.before && !c.knownSince.IsZero():
-		out.Notef("The team keeps its depot %s, which it already had at %s. If the key was stolen before that, choose another with fleet depot use.", c.after.URL, printable.Time(c.knownSince))
+		out.Notef("The team keeps its depot %s, which it already had at %s. If the key was stolen before that, choose another with fleet depot use.",
+			c.after.URL, printable.Time(c.knownSince))
 		return
 	case c.after == c.before:
 		out.Notef("The team keeps its depot %s, which you chose or used to join.", c.after.URL)

@@ -161,9 +161,11 @@ func (t *Editor) RequireAdmin() error {
 	_, key := t.Accepted.View.Holder(t.fingerprint)
 	switch {
 	case !t.me.Admin:
-		return fault.New(fault.Refused, "not_an_admin", "only a team administrator can change the member list").WithSteps(remedy.Look("to list the administrators", "team", "status"))
+		return fault.New(fault.Refused, "not_an_admin", "only a team administrator can change the member list").
+			WithSteps(remedy.Look("to list the administrators", "team", "status"))
 	case roleOf(t.me, *key) != RoleAdmin:
-		return fault.New(fault.Refused, "not_an_admin", "your key %s cannot change the member list because it is limited or was added with fleet team add-key", t.fingerprint).
+		return fault.New(fault.Refused, "not_an_admin",
+			"your key %s cannot change the member list because it is limited or was added with fleet team add-key", t.fingerprint).
 			WithSteps(remedy.Fix("using an administrator's key from the member list, run", "team", "add", t.me.Name, "--key", "FILE").WithPlaceholder())
 	}
 	return nil

@@ -134,7 +134,8 @@ func ExchangeAt(ctx context.Context, s Session, at depot.Location) error {
 			return exchangeFault(err)
 		}
 	}
-	return fault.New(fault.Refused, "depot_refused", "the depot is not retaining the files that this workstation uploads").WithSteps(remedy.Fix("to try again, run", "team", "status"))
+	return fault.New(fault.Refused, "depot_refused", "the depot is not retaining the files that this workstation uploads").
+		WithSteps(remedy.Fix("to try again, run", "team", "status"))
 }
 
 // exchangeOnce fetches and uploads once. It reports whether another round is needed, usually because the depot's
@@ -183,7 +184,8 @@ func exchangeOnce(ctx context.Context, s Session, at depot.Location) (again bool
 		return again, err
 	}
 	if strays := len(m.Strays(editor.Accepted)); strays > 0 {
-		s.Notef("fleet: the depot is missing %s in %s; whoever signed them can upload them with: fleet team save --all", phrase.Count(strays, "file", "files"), v.Dir)
+		s.Notef("fleet: the depot is missing %s in %s; whoever signed them can upload them with: fleet team save --all",
+			phrase.Count(strays, "file", "files"), v.Dir)
 	}
 	m.tendKeyBackup(ctx, s)
 	return false, m.Settle(ctx, &editor.Accepted.View)
@@ -233,7 +235,8 @@ func (m *mirror) adoptLate(ctx context.Context, editor *Editor) error {
 	if len(adopted) == 0 {
 		return err
 	}
-	editor.session.Notef("fleet: you also vouch for these files, which a removed key uploaded before the depot learned of its removal: %s", phrase.Names(adopted))
+	editor.session.Notef("fleet: you also vouch for these files, which a removed key uploaded before the depot learned of its removal: %s",
+		phrase.Names(adopted))
 	return editor.finishWrite(ctx, err)
 }
 
@@ -301,7 +304,8 @@ func (t *Editor) shareKeys(ctx context.Context, further []*depot.Key) error {
 func (t *Editor) repeatOnTop(ctx context.Context, race *teamdir.Race) error {
 	colleague := t.Accepted.View.SignerName(race.Theirs.Signer)
 	if len(race.Contested) > 0 {
-		return fault.New(fault.Refused, CodeForked, "%s changed the member list at the same time, and both changes affect %s", colleague, strings.Join(race.Contested, ", ")).
+		return fault.New(fault.Refused, CodeForked, "%s changed the member list at the same time, and both changes affect %s",
+			colleague, strings.Join(race.Contested, ", ")).
 			WithSteps(remedy.Fix("to review and merge both changes, run", "team", "merge"))
 	}
 	if err := t.findMember(); err != nil {

@@ -70,6 +70,7 @@ func AddComputer(ctx context.Context, s Session) error {
 	if err := editor.Add(editor.me.Name, teamdir.KindComputer, key.Reader()); err != nil {
 		return err
 	}
-	s.noteToCommit("added this workstation to %s; commit the change so that it can read the output of your colleagues' orders", filepath.Join(s.Plane.Team().Dir, teamdir.PeopleDir))
+	s.noteToCommit("added this workstation to %s; commit the change so that it can read the output of your colleagues' orders",
+		filepath.Join(s.Plane.Team().Dir, teamdir.PeopleDir))
 	return editor.reread(ctx)
 }

@@ -105,7 +105,8 @@ func (d *draft) dropContestedNames() {
 
 // OwnNamesAdvice tells the user how to confirm names that machines chose for themselves.
 func OwnNamesAdvice(names []string) string {
-	return fmt.Sprintf("until you confirm the name that a machine gave itself, it gets no secrets, and releases ignore the name; to confirm it, run: fleet label %s %s-",
+	return fmt.Sprintf(
+		"until you confirm the name that a machine gave itself, it gets no secrets, and releases ignore the name; to confirm it, run: fleet label %s %s-",
 		printable.Shell(nameset.Fold(names)...), naming.UnconfirmedLabel)
 }
 

@@ -30,7 +30,8 @@ func (r *Removal) NextList(v *teamdir.View, now time.Time) (list teamdir.List, k
 	case len(r.FormerKeys(v)) > 0:
 		return list, nil, nil
 	case r.Fingerprint != "":
-		return list, nil, fault.New(fault.NotFound, wire.CodeNotFound, "%s has no key %s", r.Name, r.Fingerprint).WithSteps(remedy.Look("to list the keys", "team", "status"))
+		return list, nil, fault.New(fault.NotFound, wire.CodeNotFound, "%s has no key %s", r.Name, r.Fingerprint).
+			WithSteps(remedy.Look("to list the keys", "team", "status"))
 	default:
 		return list, nil, noMember(r.Name)
 	}

@@ -46,7 +46,8 @@ func PlanReplacement(v *teamdir.View, old string, next wire.Signer) (Replacement
 	}
 	for _, added := range member.Keys {
 		if added.AddedWith == old && added.Fingerprint != next.Fingerprint {
-			return r, fault.New(fault.Refused, wire.CodeConflict, "the key %s was added using the old key, and would be revoked along with it", added.Fingerprint).
+			return r, fault.New(fault.Refused, wire.CodeConflict,
+				"the key %s was added using the old key, and would be revoked along with it", added.Fingerprint).
 				WithSteps(
 					remedy.Fix("to keep it", "team", "add", member.Name, "--key", "FILE").WithPlaceholder(),
 					removeKeyStep("to revoke it", member.Name, added.Fingerprint),
@@ -102,7 +103,8 @@ func checkMayChangeKeys(caller wire.Person, signers ...string) error {
 	for _, key := range caller.Keys {
 		isYoung := key.VouchesAt != nil && time.Now().Before(key.VouchesAt.Time)
 		if isYoung && slices.Contains(signers, key.Fingerprint) {
-			return fault.New(fault.NotYet, wire.CodeConflict, "the key %s was added to the plane recently, and cannot remove other keys until %s", key.Fingerprint, key.VouchesAt.Shown())
+			return fault.New(fault.NotYet, wire.CodeConflict,
+				"the key %s was added to the plane recently, and cannot remove other keys until %s", key.Fingerprint, key.VouchesAt.Shown())
 		}
 	}
 	return nil

@@ -24,7 +24,8 @@ func Restore(ctx context.Context, s Session) error {
 	defer editor.Close()
 	restored, err := editor.Restore()
 	if restored > 0 && !s.Quiet {
-		s.Notef("restored %s in %s%s", phrase.Count(restored, "file", "files"), s.Plane.Team().Dir, WithGit(s.Plane.Team(), "; commit the change to share it with your team"))
+		s.Notef("restored %s in %s%s", phrase.Count(restored, "file", "files"), s.Plane.Team().Dir,
+			WithGit(s.Plane.Team(), "; commit the change to share it with your team"))
 	}
 	return editor.finishWrite(ctx, err)
 }

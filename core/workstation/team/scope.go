@@ -36,7 +36,8 @@ func ParseScope(flag string, values []string) (s Scope, err error) {
 		s.Names = append(s.Names, names...)
 	}
 	if len(selectors) > 0 && len(values) > 1 {
-		return s, fault.Usagef("%s takes either machine names or one selector", flag).WithSteps(remedy.Fix("a selector can have several values: " + flag + " 'site in (moor,fen)'"))
+		return s, fault.Usagef("%s takes either machine names or one selector", flag).
+			WithSteps(remedy.Fix("a selector can have several values: " + flag + " 'site in (moor,fen)'"))
 	}
 	s.Selector = strings.Join(selectors, "")
 	isEmpty := s.Selector == "" && len(s.Names) == 0

@@ -210,7 +210,8 @@ func (r *reader) readChain(start *teamlist.Signed, lists named) error {
 	v.Chain.Withheld = r.next.Chain.Given == nil
 	r.readChanges()
 	if lost := len(r.next.Lost); lost > 0 && !v.Behind {
-		r.refuse(slices.Min(slices.Collect(maps.Keys(r.next.Lost))), fmt.Errorf("it is missing, although this workstation accepted it earlier (%d missing in total)", lost))
+		r.refuse(slices.Min(slices.Collect(maps.Keys(r.next.Lost))),
+			fmt.Errorf("it is missing, although this workstation accepted it earlier (%d missing in total)", lost))
 	}
 	r.findUnsealed()
 	return nil
@@ -316,7 +317,12 @@ func peopleOf(inForce, inCheckout *teamlist.InForce) (people []Person) {
 		person := Person{Name: m.Name, Admin: m.Admin}
 		for _, key := range inForce.Keys {
 			if key.Comment == m.Name {
-				person.Keys = append(person.Keys, Key{Fingerprint: key.Fingerprint, Line: key.Line(), Limited: key.Kind() != wire.SignerFull, AddedWith: key.AddedWith})
+				person.Keys = append(person.Keys, Key{
+					Fingerprint: key.Fingerprint,
+					Line:        key.Line(),
+					Limited:     key.Kind() != wire.SignerFull,
+					AddedWith:   key.AddedWith,
+				})
 			}
 		}
 		added := slices.SortedStableFunc(slices.Values(inCheckout.Added), func(a, b teamlist.Added) int { return a.At.Compare(b.At) })

@@ -98,7 +98,8 @@ func TestPusherChangesNothingInChain(t *testing.T) { // R46
 			test.push(dana)
 			dana.wantProblem(test.problem)
 			after := dana.accepted
-			if !reflect.DeepEqual(before.Machines, after.Machines) || !reflect.DeepEqual(before.Settings, after.Settings) || !sameKeys(before.View.People, after.View.People) {
+			if !reflect.DeepEqual(before.Machines, after.Machines) ||
+				!reflect.DeepEqual(before.Settings, after.Settings) || !sameKeys(before.View.People, after.View.People) {
 				t.Errorf("the computer has accepted a change: %+v", after.View)
 			}
 			_, err := dana.writer().Restore()
@@ -371,7 +372,13 @@ func TestUpgradeFromOlderListUndoesNoRemoval(t *testing.T) { // R46
 }
 
 func TestLinkWithUnusualPlaceNeedsConfirmation(t *testing.T) { // R46
-	usual := Link{Host: "h", Account: "bob", DataDir: "/home/bob/.local/share/fleet-agent/0a1b", RuntimeDir: "/run/user/1000/fleet-agent-0a1b", Manager: "systemd"}
+	usual := Link{
+		Host:       "h",
+		Account:    "bob",
+		DataDir:    "/home/bob/.local/share/fleet-agent/0a1b",
+		RuntimeDir: "/run/user/1000/fleet-agent-0a1b",
+		Manager:    "systemd",
+	}
 	if got := usual.Choices(); got != "" {
 		t.Errorf("the usual link chooses %s", got)
 	}

@@ -88,7 +88,13 @@ func (w Writer) Upgrade(carrier teamlist.Carrier) error {
 // files stay until the caller runs RemoveUnchained.
 func (w Writer) beginChain(carrier teamlist.Carrier) error {
 	was := w.Accepted
-	list := teamlist.List{Team: was.View.List.Team, Number: was.View.List.Number + 1, Upgrades: was.View.ListDigest, Carrier: carrier, Roster: was.View.List.Roster}
+	list := teamlist.List{
+		Team:     was.View.List.Team,
+		Number:   was.View.List.Number + 1,
+		Upgrades: was.View.ListDigest,
+		Carrier:  carrier,
+		Roster:   was.View.List.Roster,
+	}
 	keys, err := renewKeys(&list)
 	if err != nil {
 		return err

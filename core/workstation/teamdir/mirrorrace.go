@@ -28,7 +28,8 @@ func (m *Mirror) LostRace(a *Accepted, now time.Time) *Race {
 		return nil
 	}
 	race := &Race{Ours: ours, Theirs: theirs, Contested: chain.Contested(ours, theirs), Joined: chain.Merge(ours, []*teamlist.Signed{ours, theirs}, now)}
-	if chain.IsVoid(ours, theirs) && chain.Base(ours, theirs).Within(&theirs.Roster) { // a key that we removed wrote their list, and it revokes nothing, so merging is safe
+	if chain.IsVoid(ours, theirs) && chain.Base(ours, theirs).
+		Within(&theirs.Roster) { // a key that we removed wrote their list, and it revokes nothing, so merging is safe
 		race.Contested = nil
 	}
 	return race

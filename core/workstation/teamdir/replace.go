@@ -84,7 +84,11 @@ func (w Writer) followLists(roster teamlist.Roster, trust bool, previous ...*tea
 	if err := errors.Join(was.chain.Add([]teamlist.File{head.File})...); err != nil {
 		return replaced, err
 	}
-	r := &reader{dir: dir, previous: w.Accepted, next: &Accepted{Chain: &AcceptedChain{Files: map[string]teamlist.File{}, chain: was.chain}, Lost: map[string]bool{}}}
+	r := &reader{
+		dir:      dir,
+		previous: w.Accepted,
+		next:     &Accepted{Chain: &AcceptedChain{Files: map[string]teamlist.File{}, chain: was.chain}, Lost: map[string]bool{}},
+	}
 	r.readAdditions(head)
 	adoption, replaced := w.adoption(r, trust)
 	replaced.List = head.Digest

@@ -167,7 +167,8 @@ func TestSomebodyWhoCanPushChangesNothing(t *testing.T) { // R46
 			test.push(f)
 			f.wantProblem(test.problem)
 			after := f.accepted
-			if !reflect.DeepEqual(before.Machines, after.Machines) || !reflect.DeepEqual(before.Settings, after.Settings) || !reflect.DeepEqual(before.View.People, after.View.People) {
+			if !reflect.DeepEqual(before.Machines, after.Machines) || !reflect.DeepEqual(before.Settings, after.Settings) ||
+				!reflect.DeepEqual(before.View.People, after.View.People) {
 				t.Errorf("the computer has accepted a change: %+v", after)
 			}
 		})

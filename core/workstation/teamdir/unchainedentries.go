@@ -20,7 +20,8 @@ func (r *reader) readUnchained(hasChain bool) error {
 		return ErrNotConfirmed
 	}
 	if hasChain {
-		r.refuse(ListsDir, errors.New("it contains an upgrade that this workstation cannot verify; ask an administrator for the pin, and run fleet team use with --team-pin"))
+		r.refuse(ListsDir,
+			errors.New("it contains an upgrade that this workstation cannot verify; ask an administrator for the pin, and run fleet team use with --team-pin"))
 	}
 	maps.Copy(r.next.Latest, r.previous.Latest)
 	if err := r.followLists(); err != nil {

@@ -141,7 +141,10 @@ func TestTombstoneExpiresAfterLastUse(t *testing.T) { // R23
 			t.Fatal(err)
 		}
 		present := func() machinecred.Standing {
-			out, err := s.Check(t.Context(), store.CheckIn{Machine: a.Row.ID, CheckIn: machine.CheckIn{Presented: machine.Bearer(sec.Digest()), At: time.Now()}})
+			out, err := s.Check(t.Context(), store.CheckIn{
+				Machine: a.Row.ID,
+				CheckIn: machine.CheckIn{Presented: machine.Bearer(sec.Digest()), At: time.Now()},
+			})
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -232,7 +235,11 @@ func TestPlainCheckWritesNothing(t *testing.T) { // R17
 func TestPlainCheckAllocatesNothing(t *testing.T) {
 	s := open(t, filepath.Join(t.TempDir(), "plane.db"), Options{Create: true})
 	cred := secret.New("fm_")
-	did, err := s.Admit(t.Context(), machine.Admission{By: machine.By{Person: "dana"}, Installation: secret.New("").Digest(), Credential: cred.Digest()}, storetest.Base)
+	did, err := s.Admit(t.Context(), machine.Admission{
+		By:           machine.By{Person: "dana"},
+		Installation: secret.New("").Digest(),
+		Credential:   cred.Digest(),
+	}, storetest.Base)
 	if err != nil {
 		t.Fatal(err)
 	}

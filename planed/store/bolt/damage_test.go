@@ -53,7 +53,8 @@ func tryFile(t *testing.T, file []byte) *store.Remains {
 	r, err := Salvage(path, &log)
 	copied, copyErr := audit.ReadCopy(&log, func(wire.AuditEntry) bool { return true })
 	if err != nil || copyErr != nil || copied.First != r.FirstEntry || copied.Last.Seq != r.LastEntry {
-		t.Fatalf("Salvage: got %+v, copied %v, error %v, error %v; want no error, copied.First = %v and copied.Last.Seq = %v", r, copied, err, copyErr, r.FirstEntry, r.LastEntry)
+		t.Fatalf("Salvage: got %+v, copied %v, error %v, error %v; want no error, copied.First = %v and copied.Last.Seq = %v",
+			r, copied, err, copyErr, r.FirstEntry, r.LastEntry)
 	}
 	return &r
 }

@@ -19,7 +19,8 @@ import (
 func TestSearchSkipsOldAuditEntries(t *testing.T) {
 	var times auditTimes
 	for span, age := range []time.Duration{time.Hour, time.Hour, 0, time.Hour} {
-		times.noteRecord(string(bucketAudit), ledger.EncodeEntry(audit.Link(wire.AuditHead{Seq: uint64(span) * auditSpan}, audit.Event{At: storetest.Base.Add(-age)})))
+		times.noteRecord(string(bucketAudit),
+			ledger.EncodeEntry(audit.Link(wire.AuditHead{Seq: uint64(span) * auditSpan}, audit.Event{At: storetest.Base.Add(-age)})))
 	}
 	for from, want := range map[uint64]uint64{1: 2 * auditSpan, 2*auditSpan + 5: 2*auditSpan + 5, 3 * auditSpan: 4 * auditSpan} {
 		if got := times.skip(from, storetest.Base); got != want {

@@ -126,7 +126,8 @@ func TestFormat2StoreSupportsRotation(t *testing.T) { // R26
 	if m, err := s.Machine(ctx, id); err != nil || m.Name != "old" || m.Gate != 0 || m.Credential.Next.IsZero() {
 		t.Fatalf("Machine: got %+v, error %v; want the machine old with its staged credential and no gate version", m, err)
 	}
-	if p, _, err := s.Persons(ctx, now); err != nil || !slices.ContainsFunc(p, func(p store.PersonInfo) bool { return p.Name == "mo" && !p.LockedAt.IsZero() }) {
+	if p, _, err := s.Persons(ctx, now); err != nil ||
+		!slices.ContainsFunc(p, func(p store.PersonInfo) bool { return p.Name == "mo" && !p.LockedAt.IsZero() }) {
 		t.Fatalf("Persons: got %+v, error %v; want mo locked", p, err)
 	}
 	steer := func(f func(*rotation.State) ([]audit.Event, error)) {
@@ -158,7 +159,9 @@ func TestFormat2StoreSupportsRotation(t *testing.T) { // R26
 // The JSON field names in a record are part of format 4. Some of them come from types in core/protocol/wire that machine.Told
 // uses. A change to those types must not make data in old files unreadable.
 func TestFormat4RecordKeepsReports(t *testing.T) {
-	r, _, err := ledger.DecodeMachine("m_aaaaaaaaaaaaaaaaaaaaaaaaaa", []byte(`{"index":3,"owner":"mo","admitted_at":"2026-01-02T03:04:05Z","credential":{"generation":1,"current":"`+strings.Repeat("0", 64)+`","issued_at":"2026-01-02T03:04:05Z"},
+	r, _, err := ledger.DecodeMachine("m_aaaaaaaaaaaaaaaaaaaaaaaaaa",
+		[]byte(`{"index":3,"owner":"mo","admitted_at":"2026-01-02T03:04:05Z","credential":{"generation":1,"current":"`+
+			strings.Repeat("0", 64)+`","issued_at":"2026-01-02T03:04:05Z"},
 		"told":{"instance":"a","seq":9,"body":"AQAAAAAAAAAAAAAAAAAAAA==","said":"stopping","reason":"update","since":"2026-01-02T03:10:00.123456789Z","boot":"b","version":"1.4.0","os":"linux",
 		"arch":"amd64","scope":"user","service_manager":"systemd","blockers":[{"code":"clock_skew","severity":"warn","detail":"d","remedy":"r","since":"2026-01-02T03:11:00.5Z"}],
 		"probed_at":"2026-01-02T03:12:00Z"},"held":{"url":2,"trust":1}}`))
@@ -166,9 +169,20 @@ func TestFormat4RecordKeepsReports(t *testing.T) {
 		t.Fatal(err)
 	}
 	at := func(minute, ns int) time.Time { return time.Date(2026, 1, 2, 3, minute, 0, ns, time.UTC) }
-	want := machine.Told{Instance: "a", Seq: 9, Digest: machine.BodyDigest{1}, Said: wire.SaidStopping, Reason: wire.ReasonUpdate, Since: at(10, 123456789), Boot: "b",
+	want := machine.Told{
+		Instance:     "a",
+		Seq:          9,
+		Digest:       machine.BodyDigest{1},
+		Said:         wire.SaidStopping,
+		Reason:       wire.ReasonUpdate,
+		Since:        at(10, 123456789),
+		Boot:         "b",
 		MachineAgent: wire.MachineAgent{Version: "1.4.0", OS: "linux", Arch: "amd64", Scope: "user", ServiceManager: "systemd"},
-		Blockers:     []wire.Blocker{{Code: "clock_skew", Severity: wire.SeverityWarn, Detail: "d", Remedy: "r", Since: wire.TimeOf(at(11, 5e8))}}, ProbedAt: at(12, 0)}
+		Blockers: []wire.Blocker{
+			{Code: "clock_skew", Severity: wire.SeverityWarn, Detail: "d", Remedy: "r", Since: wire.TimeOf(at(11, 5e8))},
+		},
+		ProbedAt: at(12, 0),
+	}
 	if !reflect.DeepEqual(r.Told, want) || r.Versions != (machine.Versions{URL: 2, Trust: 1}) {
 		t.Errorf("decoded record: got Told %+v, Versions %+v; want the stored report, with URL version 2 and trust version 1", r.Told, r.Versions)
 	}
@@ -183,7 +197,11 @@ func TestOnlyRemovalOfAuditEntriesRaisesFormat(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		_, err = s.Admit(t.Context(), machine.Admission{By: machine.By{Actor: "person:dana", Person: "dana"}, Installation: secret.New("").Digest(), Credential: secret.New("").Digest()}, time.Now())
+		_, err = s.Admit(t.Context(), machine.Admission{
+			By:           machine.By{Actor: "person:dana", Person: "dana"},
+			Installation: secret.New("").Digest(),
+			Credential:   secret.New("").Digest(),
+		}, time.Now())
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -210,7 +228,11 @@ func TestSizeOfOldAuditLogIsEstimated(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "plane.db")
 	s := open(t, path, Options{Create: true})
 	for range 5 {
-		_, err := s.Admit(t.Context(), machine.Admission{By: machine.By{Actor: "person:dana", Person: "dana"}, Installation: secret.New("").Digest(), Credential: secret.New("").Digest()}, time.Now())
+		_, err := s.Admit(t.Context(), machine.Admission{
+			By:           machine.By{Actor: "person:dana", Person: "dana"},
+			Installation: secret.New("").Digest(),
+			Credential:   secret.New("").Digest(),
+		}, time.Now())
 		if err != nil {
 			t.Fatal(err)
 		}

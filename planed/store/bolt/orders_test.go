@@ -52,11 +52,25 @@ func TestRestoredBackupCancelsOrders(t *testing.T) { // R38
 func orderedBox(t *testing.T, s *Store, now time.Time) store.MachineRequest {
 	t.Helper()
 	inv := secret.New("fi_")
-	err := s.Invite(t.Context(), store.Invitation{Actor: "local:init", Digest: inv.Digest(), Person: "dana", Role: wire.RoleOwner, At: now, ExpiresAt: now.Add(time.Hour)})
+	err := s.Invite(t.Context(), store.Invitation{
+		Actor:     "local:init",
+		Digest:    inv.Digest(),
+		Person:    "dana",
+		Role:      wire.RoleOwner,
+		At:        now,
+		ExpiresAt: now.Add(time.Hour),
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err = s.Login(t.Context(), store.Login{Fingerprint: "SHA256:d", Key: "k", Invitation: inv.Digest(), Session: secret.New("fs_").Digest(), At: now, ExpiresAt: now.Add(time.Hour)}); err != nil {
+	if _, err = s.Login(t.Context(), store.Login{
+		Fingerprint: "SHA256:d",
+		Key:         "k",
+		Invitation:  inv.Digest(),
+		Session:     secret.New("fs_").Digest(),
+		At:          now,
+		ExpiresAt:   now.Add(time.Hour),
+	}); err != nil {
 		t.Fatal(err)
 	}
 	cred := secret.New("fm_")

@@ -20,7 +20,13 @@ func TestChangesAreFlushedBeforeResponse(t *testing.T) { // R26, R55
 		// A receipt for an audit entry that a power cut can take would look like a rollback.
 		owner := machine.By{Actor: "local:test", Owner: true}
 		key := store.AccessKey{Fingerprint: "mo", Key: "mo"}
-		if _, err := s.ChangePerson(t.Context(), store.PersonChange{By: owner, At: time.Now(), Name: "mo", Role: wire.RoleOwner, Access: []store.AccessKey{key}}); err != nil {
+		if _, err := s.ChangePerson(t.Context(), store.PersonChange{
+			By:     owner,
+			At:     time.Now(),
+			Name:   "mo",
+			Role:   wire.RoleOwner,
+			Access: []store.AccessKey{key},
+		}); err != nil {
 			t.Fatal(err)
 		}
 		disk.Require(path)

@@ -27,10 +27,15 @@ func seldom[T any](r *rand.Rand, from ...T) (v T) {
 }
 
 func randomRow(r *rand.Rand, id string) *machine.Row {
-	row := &machine.Row{ID: id, Name: pick(r, "", "web", fmt.Sprint("web", r.IntN(900)), fmt.Sprint("m", r.IntN(900)), fmt.Sprint("web-with-a-long-name", r.IntN(900))), Owner: pick(r, "dana", "mo"),
+	row := &machine.Row{
+		ID:             id,
+		Name:           pick(r, "", "web", fmt.Sprint("web", r.IntN(900)), fmt.Sprint("m", r.IntN(900)), fmt.Sprint("web-with-a-long-name", r.IntN(900))),
+		Owner:          pick(r, "dana", "mo"),
 		Labels:         map[string]string{pick(r, "env", "tier"): pick(r, "", "prod"), "rack": fmt.Sprint(r.IntN(3000))},
 		LastCheck:      pick(r, time.Time{}, now.Add(time.Duration(r.IntN(30)-20)*30*time.Second)),
-		CloneSuspected: seldom(r, true), Deleted: seldom(r, &machine.Deleted{})}
+		CloneSuspected: seldom(r, true),
+		Deleted:        seldom(r, &machine.Deleted{}),
+	}
 	row.Told = machine.Told{Said: pick(r, "", wire.SaidRunning, wire.SaidStopping), ProbedAt: pick(r, time.Time{}, now),
 		Blockers: seldom(r, []wire.Blocker{{Code: "disk"}}, []wire.Blocker{{Code: "disk", Severity: wire.SeverityBlock}, {Code: "disk"}})}
 	row.Told.Version = pick(r, "", "1", "2")

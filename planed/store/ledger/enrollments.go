@@ -136,7 +136,13 @@ func (s *Ledger) Decide(ctx context.Context, d store.Decision) (store.Decided, e
 			return o, nil // nothing was written, so there is nothing to roll back
 		}
 		o.Admitted = did
-		rec := enrolledRecord{Machine: did.Row.ID, Generation: did.Row.Credential.Generation, Name: did.Row.Name, Owner: did.Row.Owner, ExpiresAt: d.At.Add(enroll.Life).UTC()}
+		rec := enrolledRecord{
+			Machine:    did.Row.ID,
+			Generation: did.Row.Credential.Generation,
+			Name:       did.Row.Name,
+			Owner:      did.Row.Owner,
+			ExpiresAt:  d.At.Add(enroll.Life).UTC(),
+		}
 		rec.SealedSigner = d.SealedSigner
 		t.Put(Approvals, []byte(r.Poll.Hex()), mustJSON(rec))
 		t.Decided(r)

@@ -89,8 +89,14 @@ func (t *Trace) recordCheck(versions machine.Versions, c *machine.CheckIn) {
 // Check answers the checks that change no row: plain, short and refused ones. For any other check, "done" is
 // false, and the caller must pass c to Ledger.CheckRow.
 func (h *Hot) Check(c *store.CheckIn) (out store.CheckInResult, trace Trace, done bool, err error) {
-	out = store.CheckInResult{Standing: c.Presented.Judge(&h.Credential), Generation: h.Credential.Generation, Asked: h.asked(), Toward: h.Credential.Keys.Toward,
-		Orders: h.Orders.Announce && !h.two, Interval: h.interval}
+	out = store.CheckInResult{
+		Standing:   c.Presented.Judge(&h.Credential),
+		Generation: h.Credential.Generation,
+		Asked:      h.asked(),
+		Toward:     h.Credential.Keys.Toward,
+		Orders:     h.Orders.Announce && !h.two,
+		Interval:   h.interval,
+	}
 	trace = h.refused(out.Standing, c.At)
 	trace.Used[0] = c.Retiring && (accepted(out.Standing) || out.Standing == machinecred.Behind)
 	if !accepted(out.Standing) {

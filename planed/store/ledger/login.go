@@ -202,7 +202,12 @@ func (t *tx) claim(from string, l store.Login) (audit.Event, error) {
 	if err == nil && p.Role == wire.RoleOwner && !p.locked() {
 		err = t.guarded("", l.Fingerprint)
 	}
-	return audit.Event{At: l.At, Action: "person.key_remove", Subject: "person:" + from, Detail: map[string]string{"key": l.Fingerprint, "because": "person.login"}}, err
+	return audit.Event{
+		At:      l.At,
+		Action:  "person.key_remove",
+		Subject: "person:" + from,
+		Detail:  map[string]string{"key": l.Fingerprint, "because": "person.login"},
+	}, err
 }
 
 // MayLogin implements store.Principals.

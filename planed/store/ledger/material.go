@@ -192,7 +192,9 @@ func (s *Ledger) use(t *tx, id string, presented machine.Proof, now time.Time) (
 
 // authenticate verifies a machine's credential, and charges one read to the machine's rate limit. If done is
 // true, no transaction is needed: the credential was refused, or its use does not change the row.
-func (s *Ledger) authenticate(ctx context.Context, id string, presented machine.Proof, now time.Time, gap time.Duration) (standing machinecred.Standing, done bool, err error) {
+func (s *Ledger) authenticate(
+	ctx context.Context, id string, presented machine.Proof, now time.Time, gap time.Duration,
+) (standing machinecred.Standing, done bool, err error) {
 	standing, err = s.screen(ctx, id, now, presented.Judge, func(h *Hot, standing machinecred.Standing) error {
 		done = standing == machinecred.Current && h.Credential.Proven
 		return h.pay(machine.PriceRead, standing, gap, now)

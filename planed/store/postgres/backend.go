@@ -229,7 +229,8 @@ func (t *tx) Requeue(machine string, q ledger.Queued) {
 
 func (t *tx) Hold(submitter string, size int64) {
 	t.cache.usage.add(submitter, size)
-	t.write(`INSERT INTO held (submitter, size) VALUES ($1, $2) ON CONFLICT (submitter) DO UPDATE SET size = held.size + excluded.size`, []byte(submitter), size)
+	t.write(`INSERT INTO held (submitter, size) VALUES ($1, $2) ON CONFLICT (submitter) DO UPDATE SET size = held.size + excluded.size`,
+		[]byte(submitter), size)
 }
 
 func (t *tx) Usage(submitter string) (h order.Usage) {

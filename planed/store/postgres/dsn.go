@@ -97,7 +97,8 @@ func parseDSN(dsn secret.Text) (*pgxpool.Config, error) {
 		return nil, errors.New("sslmode must be verify-full, verify-ca, require, prefer, allow or disable")
 	}
 	if err != nil || dsn.Empty() { // do not wrap the pgx error, which may contain the password
-		return nil, errors.New("the connection string is not valid; expected postgres://USER:PASSWORD@HOST:PORT/DATABASE, with special characters percent-encoded")
+		return nil, errors.New(
+			"the connection string is not valid; expected postgres://USER:PASSWORD@HOST:PORT/DATABASE, with special characters percent-encoded")
 	}
 	return c, nil
 }

@@ -63,7 +63,11 @@ func failed(err error) error {
 	}
 	if e, ok := errors.AsType[*pgconn.PgError](err); ok {
 		if e.Code == "08P01" && strings.HasPrefix(e.Message, "unsupported startup parameter") {
-			return &failure{code: e.Code, final: true, cause: fmt.Errorf("PgBouncer reports: %s; remove it from the connection string, and set it with ALTER ROLE … SET", redact.Addresses(e.Message))}
+			return &failure{
+				code:  e.Code,
+				final: true,
+				cause: fmt.Errorf("PgBouncer reports: %s; remove it from the connection string, and set it with ALTER ROLE … SET", redact.Addresses(e.Message)),
+			}
 		}
 		class := e.Code[:min(2, len(e.Code))]
 		return &failure{cause: fmt.Errorf("the database reports: %s (SQLSTATE %s)%s", redact.Addresses(e.Message), e.Code, remedies[e.Code]), code: e.Code,

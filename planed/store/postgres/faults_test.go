@@ -46,7 +46,12 @@ func repeat(t *testing.T, f func() error) {
 
 func (b *box) submit(s *Store, id string) error {
 	now := time.Now()
-	_, _, err := s.SubmitOrder(context.Background(), &wire.OrderSubmission{Machine: b.id, ID: id, Sealed: []byte("x"), ExpiresAt: wire.Time{Time: now.Add(time.Hour)}},
+	_, _, err := s.SubmitOrder(context.Background(), &wire.OrderSubmission{
+		Machine:   b.id,
+		ID:        id,
+		Sealed:    []byte("x"),
+		ExpiresAt: wire.Time{Time: now.Add(time.Hour)},
+	},
 		storetest.Owner, now)
 	return err
 }
@@ -131,7 +136,8 @@ func TestOutdatedStandbyRefusesNobody(t *testing.T) { // R19
 		_, session := s.Principal(t.Context(), b.key, time.Now())
 		_, poll := s.Poll(t.Context(), b.key, time.Now())
 		_, tally := s.Tally(t.Context(), wire.MaterialGate, func(int64) bool { return true }, nil)
-		if !unavailable(check) || !unavailable(read) || !unavailable(session) || !unavailable(poll) || !s.Known(b.id, machine.Bearer(b.key)) || !unavailable(tally) {
+		if !unavailable(check) || !unavailable(read) || !unavailable(session) || !unavailable(poll) ||
+			!s.Known(b.id, machine.Bearer(b.key)) || !unavailable(tally) {
 			t.Fatal(check, read, session, poll, tally)
 		}
 	}

@@ -113,7 +113,8 @@ func (q *search) from() string {
 // FindMachines implements store.Lists.
 func (s *Store) FindMachines(ctx context.Context, sel store.Selection, after wire.MachinePlace, limit int) (found []wire.MachinePlace, err error) {
 	q := search{Selection: sel, epoch: s.Epoch()}
-	sql := "SELECT name, id" + q.from() + " AND (name, id) > (" + q.text(after.Name) + ", " + q.text(after.ID) + ") ORDER BY name, id LIMIT " + q.number(int64(max(0, limit)))
+	sql := "SELECT name, id" + q.from() + " AND (name, id) > (" + q.text(after.Name) + ", " +
+		q.text(after.ID) + ") ORDER BY name, id LIMIT " + q.number(int64(max(0, limit)))
 	var name, id []byte
 	read := s.scan
 	if sel.Name != "" { // commands that name a machine must not wait for slow list queries
@@ -163,7 +164,8 @@ func (s *Store) Labels(ctx context.Context, prefix string, limit int) (words []s
 	if !strings.Contains(prefix, "=") {
 		column = "substring(l, 1, position('='::bytea IN l) - 1)"
 	}
-	sql := "SELECT DISTINCT " + column + " FROM machine, unnest(labels) AS u (l) WHERE " + q.starts("l", prefix) + " ORDER BY 1 LIMIT " + q.number(int64(max(0, limit)))
+	sql := "SELECT DISTINCT " + column + " FROM machine, unnest(labels) AS u (l) WHERE " +
+		q.starts("l", prefix) + " ORDER BY 1 LIMIT " + q.number(int64(max(0, limit)))
 	var word []byte
 	err = s.scan(ctx, sql, q.in, args{&word}, func() error {
 		words = append(words, string(word))

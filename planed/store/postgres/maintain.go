@@ -59,7 +59,8 @@ func (s *Store) expire(ctx context.Context, now time.Time) {
 	for n := int64(pruneGroup); n == pruneGroup; {
 		n, _ = ledger.Result(ctx, s.update, func(t *tx) (int64, error) {
 			var ids [][]byte
-			t.query(`SELECT array_agg(id) FROM (SELECT id FROM machine JOIN seen USING (id) WHERE deleted_at <> 0 AND deleted_at < $1 AND heard < $1 LIMIT $2) old`,
+			t.query(
+				`SELECT array_agg(id) FROM (SELECT id FROM machine JOIN seen USING (id) WHERE deleted_at <> 0 AND deleted_at < $1 AND heard < $1 LIMIT $2) old`,
 				args{micros(now.Add(-ledger.TombstonesFor)), pruneGroup}, args{&ids}, nil)
 			t.write(`DELETE FROM machine WHERE id = ANY($1)`, ids)
 			t.write(`DELETE FROM seen WHERE id = ANY($1)`, ids)

@@ -154,10 +154,11 @@ func (s *Store) ImageRequests(ctx context.Context, now time.Time) ([]enroll.Requ
 func (t *tx) Waiting(code secret.Digest, now time.Time) (w *enroll.Waiting) {
 	key := []byte(code.Hex())
 	var record []byte
-	t.err = t.query(`UPDATE request SET looked = true WHERE code = $1 AND expires > $2 RETURNING record`, args{key, micros(now)}, args{&record}, func() (err error) {
-		w, err = ledger.DecodeRequest(key, record)
-		return err
-	})
+	t.err = t.query(`UPDATE request SET looked = true WHERE code = $1 AND expires > $2 RETURNING record`,
+		args{key, micros(now)}, args{&record}, func() (err error) {
+			w, err = ledger.DecodeRequest(key, record)
+			return err
+		})
 	return w
 }
 

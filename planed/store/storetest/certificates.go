@@ -28,10 +28,13 @@ func credentialKinds(t *testing.T, fx Fixture) { // R23, R27
 	check := func(by machine.Proof) machinecred.Standing {
 		t.Helper()
 		seq++
-		did, err := s.Check(ctx, store.CheckIn{Machine: id, CheckIn: machine.CheckIn{Presented: by, Mark: wire.CheckHeader{Instance: "i", Seq: seq}, At: Base.Add(time.Minute)},
+		did, err := s.Check(ctx, store.CheckIn{
+			Machine: id,
+			CheckIn: machine.CheckIn{Presented: by, Mark: wire.CheckHeader{Instance: "i", Seq: seq}, At: Base.Add(time.Minute)},
 			Body: func() (*wire.CheckBody, error) {
 				return &wire.CheckBody{Lifecycle: wire.Lifecycle{State: wire.SaidRunning}}, nil
-			}})
+			},
+		})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -39,7 +42,10 @@ func credentialKinds(t *testing.T, fx Fixture) { // R23, R27
 	}
 	certify := func(bearer, presented, key secret.Digest) machinecred.Standing {
 		t.Helper()
-		did, err := s.Certify(ctx, store.Certification{Machine: id, Certification: machine.Certification{Bearer: bearer, Presented: presented, Key: key, Until: Base.Add(8 * time.Hour), At: Base}})
+		did, err := s.Certify(ctx, store.Certification{
+			Machine:       id,
+			Certification: machine.Certification{Bearer: bearer, Presented: presented, Key: key, Until: Base.Add(8 * time.Hour), At: Base},
+		})
 		if err != nil && !errors.Is(err, machinecred.ErrSuperseded) {
 			t.Fatal(err)
 		}
@@ -85,14 +91,21 @@ func credentialKinds(t *testing.T, fx Fixture) { // R23, R27
 	is("the bearer", check(machine.Bearer(one)), machinecred.Barred)
 	is("a renewal", certify(one, secret.Digest{}, key), machinecred.Current)
 	is("a thief's key", certify(one, secret.Digest{}, thiefs), machinecred.Barred)
-	if n, err := s.Certificates(Base, []time.Duration{time.Hour, 9 * time.Hour}); err != nil || n.Machines != 1 || n.Within[0] != 0 || n.Within[1] != 1 || n.LeftS != 8*3600 {
+	if n, err := s.Certificates(Base, []time.Duration{time.Hour, 9 * time.Hour}); err != nil ||
+		n.Machines != 1 || n.Within[0] != 0 || n.Within[1] != 1 || n.LeftS != 8*3600 {
 		t.Errorf("%+v", n)
 	}
 	m, err := s.Machine(ctx, id)
 	if err != nil || m.BarredAt.IsZero() || !m.CertifiedTo.Equal(Base.Add(8*time.Hour)) {
 		t.Errorf("%+v %v", m, err)
 	}
-	if did, err := s.Rotate(ctx, store.Rotation{Machine: id, Presented: machine.Bearer(one), Generation: 2, Digest: two, At: Base}); err != nil || did.Standing != machinecred.Barred {
+	if did, err := s.Rotate(ctx, store.Rotation{
+		Machine:    id,
+		Presented:  machine.Bearer(one),
+		Generation: 2,
+		Digest:     two,
+		At:         Base,
+	}); err != nil || did.Standing != machinecred.Barred {
 		t.Error(did, err)
 	}
 	if did, err := s.Rotate(ctx, store.Rotation{Machine: id, Presented: cert, Generation: 2, Digest: two, At: Base}); err != nil || !did.Staged {
@@ -110,7 +123,10 @@ func credentialKinds(t *testing.T, fx Fixture) { // R23, R27
 		t.Errorf("%d machines use certificates, want 0", n.Machines)
 	}
 	ask(machinecred.MutualTLS)
-	if _, err := s.Certify(ctx, store.Certification{Machine: id, Certification: machine.Certification{Bearer: two, Key: key, At: Base}}); !errors.Is(err, machinecred.ErrSuperseded) {
+	if _, err := s.Certify(ctx, store.Certification{
+		Machine:       id,
+		Certification: machine.Certification{Bearer: two, Key: key, At: Base},
+	}); !errors.Is(err, machinecred.ErrSuperseded) {
 		t.Errorf("certifying the old key again: %v, want ErrSuperseded", err)
 	}
 	again := machine.Proof{Digest: thiefs, Key: true}

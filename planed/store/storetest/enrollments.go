@@ -36,8 +36,16 @@ func (a applicant) ask(t testing.TB, s store.Store, at time.Time) error {
 }
 
 func (a applicant) askFrom(t testing.TB, s store.Store, at time.Time, from enroll.Network) error {
-	return s.Enroll(t.Context(), a.digest(), enroll.Request{Installation: a.installation.Digest(), Credential: a.cred.Digest(), Poll: a.poll.Digest(),
-		Report: wire.EnrollReport{Host: "box", Account: "ops", Scope: "user"}, SealedAudienceKey: []byte("address"), At: at, ExpiresAt: at.Add(enroll.Life), From: from})
+	return s.Enroll(t.Context(), a.digest(), enroll.Request{
+		Installation:      a.installation.Digest(),
+		Credential:        a.cred.Digest(),
+		Poll:              a.poll.Digest(),
+		Report:            wire.EnrollReport{Host: "box", Account: "ops", Scope: "user"},
+		SealedAudienceKey: []byte("address"),
+		At:                at,
+		ExpiresAt:         at.Add(enroll.Life),
+		From:              from,
+	})
 }
 
 func apply(t testing.TB, s store.Store, at time.Time) applicant {
@@ -74,7 +82,8 @@ func enrollments(t *testing.T, f Fixture) { // R7
 	f.Crash(t, s)
 	s = f.Open(t)
 	did, err := decide(a, Member, true)
-	if err != nil || did.Outcome != machinecred.Made || did.Row.Owner != "mo" || string(did.Request.SealedAudienceKey) != "address" || did.Row.Credential.Current != a.cred.Digest() {
+	if err != nil || did.Outcome != machinecred.Made || did.Row.Owner != "mo" ||
+		string(did.Request.SealedAudienceKey) != "address" || did.Row.Credential.Current != a.cred.Digest() {
 		t.Fatal(did, err)
 	}
 	f.Crash(t, s)
@@ -150,8 +159,11 @@ func enrollments(t *testing.T, f Fixture) { // R7
 	}
 	// Approval must fail for a machine that has already used its credential, and the request must stay pending
 	// (R23).
-	if c, err := s.Check(ctx, store.CheckIn{Machine: did.Row.ID, CheckIn: machine.CheckIn{Presented: machine.Bearer(a.cred.Digest()), Mark: wire.CheckHeader{Instance: "i", Seq: 1}, At: Base},
-		Body: func() (*wire.CheckBody, error) { b := Running(); return &b, nil }}); err != nil || c.Standing != machinecred.Current {
+	if c, err := s.Check(ctx, store.CheckIn{
+		Machine: did.Row.ID,
+		CheckIn: machine.CheckIn{Presented: machine.Bearer(a.cred.Digest()), Mark: wire.CheckHeader{Instance: "i", Seq: 1}, At: Base},
+		Body:    func() (*wire.CheckBody, error) { b := Running(); return &b, nil },
+	}); err != nil || c.Standing != machinecred.Current {
 		t.Fatal(c, err)
 	}
 	thief := newApplicant()
@@ -173,7 +185,11 @@ func enrollments(t *testing.T, f Fixture) { // R7
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, want := range []string{"person:mo enroll.approve machine:" + did.Row.ID, "person:mo enroll.deny enrollment", "person:mo person.wrong_code person:mo"} {
+	for _, want := range []string{
+		"person:mo enroll.approve machine:" + did.Row.ID,
+		"person:mo enroll.deny enrollment",
+		"person:mo person.wrong_code person:mo",
+	} {
 		if !slices.ContainsFunc(doc.Entries, func(e wire.AuditEntry) bool { return e.Actor+" "+e.Action+" "+e.Subject == want }) {
 			t.Errorf("not audited: %s", want)
 		}

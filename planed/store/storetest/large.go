@@ -25,9 +25,23 @@ func ManyBoxes(t testing.TB, s Importer, n int) (boxes []*Box) {
 	t.Helper()
 	invitation := secret.New("fi_").Digest()
 	until := Base.Add(time.Hour)
-	err := s.Invite(t.Context(), store.Invitation{Actor: "local:test", Digest: invitation, Person: Owner.Person, Role: wire.RoleOwner, At: Base, ExpiresAt: until})
+	err := s.Invite(t.Context(), store.Invitation{
+		Actor:     "local:test",
+		Digest:    invitation,
+		Person:    Owner.Person,
+		Role:      wire.RoleOwner,
+		At:        Base,
+		ExpiresAt: until,
+	})
 	if err == nil {
-		_, err = s.Login(t.Context(), store.Login{Fingerprint: "SHA256:d", Key: "k", Invitation: invitation, Session: secret.New("fs_").Digest(), At: Base, ExpiresAt: until})
+		_, err = s.Login(t.Context(), store.Login{
+			Fingerprint: "SHA256:d",
+			Key:         "k",
+			Invitation:  invitation,
+			Session:     secret.New("fs_").Digest(),
+			At:          Base,
+			ExpiresAt:   until,
+		})
 	}
 	var rows []*machine.Row
 	for range n {

@@ -22,8 +22,14 @@ func gated(t *testing.T, s store.Store, b *Box, version int64, retiring bool, at
 	t.Helper()
 	b.Seq++
 	did, err := s.Check(t.Context(), store.CheckIn{Machine: b.ID,
-		CheckIn: machine.CheckIn{Presented: machine.Bearer(b.Secret.Digest()), Mark: wire.CheckHeader{Instance: b.Instance, Seq: b.Seq}, Digest: [16]byte{1}, At: at,
-			Gate: version, Retiring: retiring},
+		CheckIn: machine.CheckIn{
+			Presented: machine.Bearer(b.Secret.Digest()),
+			Mark:      wire.CheckHeader{Instance: b.Instance, Seq: b.Seq},
+			Digest:    [16]byte{1},
+			At:        at,
+			Gate:      version,
+			Retiring:  retiring,
+		},
 		Body: func() (*wire.CheckBody, error) { return &b.Body, nil }})
 	if err != nil || did.Standing != machinecred.Current {
 		t.Fatal(did, err)
@@ -87,7 +93,8 @@ func gateUses(t *testing.T, f Fixture) { // R26
 		if want := (engine.Tally{All: 2, Moved: 1, Left: 1, Uses: 5, Last: Base.Add(2 * time.Second)}); err != nil || got != want {
 			t.Errorf("tally with an excluded machine %+v, want %+v", got, want)
 		}
-		if c, err := s.Callers(t.Context(), wire.MaterialGate); err != nil || len(c) != 1 || c[0] != (engine.Caller{Path: wire.PathEnroll, Uses: 2, Last: Base.Add(6 * time.Second)}) {
+		if c, err := s.Callers(t.Context(), wire.MaterialGate); err != nil || len(c) != 1 ||
+			c[0] != (engine.Caller{Path: wire.PathEnroll, Uses: 2, Last: Base.Add(6 * time.Second)}) {
 			t.Errorf("callers: %+v", c)
 		}
 		if names, err := s.Behind(t.Context(), wire.MaterialGate, holding(2), 10); err != nil || !slices.Equal(names, []string{behind.ID}) {
@@ -161,7 +168,8 @@ func steering(t *testing.T, f Fixture) { // R26
 	f.Crash(t, s)
 	s = f.Open(t)
 	st, err = s.RotationState(t.Context(), wire.MaterialGate)
-	if err != nil || !st.Running() || st.Target() != 2 || st.Retiring() != 1 || !st.Left(wire.PathCheck) || !st.Accepts(2, two.Digest) || st.Accepts(2, one.Digest) ||
+	if err != nil || !st.Running() || st.Target() != 2 || st.Retiring() != 1 ||
+		!st.Left(wire.PathCheck) || !st.Accepts(2, two.Digest) || st.Accepts(2, one.Digest) ||
 		!st.Run.StartedAt.Equal(Base) || st.Run.By != Owner.Actor {
 		t.Fatalf("%+v, %+v, %v", st, st.Run, err)
 	}
@@ -190,7 +198,13 @@ func materialStandings(t *testing.T, f Fixture) { // R20, R26
 	ask(b.ID, next, machinecred.Unknown)
 	ask(wire.NewMachineID(), b.Secret, machinecred.Unknown)
 	ask("m_", b.Secret, machinecred.Unknown)
-	if _, err := s.Rotate(t.Context(), store.Rotation{Machine: b.ID, Presented: machine.Bearer(b.Secret.Digest()), Generation: 2, Digest: next.Digest(), At: Base}); err != nil {
+	if _, err := s.Rotate(t.Context(), store.Rotation{
+		Machine:    b.ID,
+		Presented:  machine.Bearer(b.Secret.Digest()),
+		Generation: 2,
+		Digest:     next.Digest(),
+		At:         Base,
+	}); err != nil {
 		t.Fatal(err)
 	}
 	ask(b.ID, b.Secret, machinecred.Current)

@@ -18,7 +18,13 @@ import (
 // submit submits an order that expires after an hour.
 func submit(t *testing.T, s store.Store, b *Box, id string, by machine.By, change func(*wire.OrderSubmission)) *order.Order {
 	t.Helper()
-	sub := &wire.OrderSubmission{Machine: b.ID, ID: id, Content: secret.Of(id).Digest().Hex(), ExpiresAt: wire.Time{Time: Base.Add(time.Hour)}, Sealed: []byte("sealed " + id)}
+	sub := &wire.OrderSubmission{
+		Machine:   b.ID,
+		ID:        id,
+		Content:   secret.Of(id).Digest().Hex(),
+		ExpiresAt: wire.Time{Time: Base.Add(time.Hour)},
+		Sealed:    []byte("sealed " + id),
+	}
 	if change != nil {
 		change(sub)
 	}
@@ -129,10 +135,12 @@ func ordersNeedCredential(t *testing.T, f Fixture) { // R13, R20
 	submit(t, s, b, "a", Owner, nil)
 	stranger := *b
 	stranger.Secret = secret.New("fm_")
-	if did, err := s.ClaimOrder(t.Context(), stranger.request(Base), order.Claim{Idle: true}); err != nil || did.Standing != machinecred.Unknown || did.Order != nil {
+	if did, err := s.ClaimOrder(t.Context(), stranger.request(Base), order.Claim{Idle: true}); err != nil ||
+		did.Standing != machinecred.Unknown || did.Order != nil {
 		t.Error(did, err)
 	}
-	if did, err := s.ReportOrder(t.Context(), stranger.request(Base), "a", &wire.OrderReport{State: wire.OrderInterrupted}); err != nil || did.Standing != machinecred.Unknown || did.Order != nil {
+	if did, err := s.ReportOrder(t.Context(), stranger.request(Base), "a", &wire.OrderReport{State: wire.OrderInterrupted}); err != nil ||
+		did.Standing != machinecred.Unknown || did.Order != nil {
 		t.Error(did, err)
 	}
 	other := newBox(t, s, Owner)
@@ -141,7 +149,13 @@ func ordersNeedCredential(t *testing.T, f Fixture) { // R13, R20
 	}
 	// Claiming an order with the next secret promotes that secret, just as a check does.
 	next := secret.New("fm_")
-	if _, err := s.Rotate(t.Context(), store.Rotation{Machine: b.ID, Presented: machine.Bearer(b.Secret.Digest()), Generation: 2, Digest: next.Digest(), At: Base}); err != nil {
+	if _, err := s.Rotate(t.Context(), store.Rotation{
+		Machine:    b.ID,
+		Presented:  machine.Bearer(b.Secret.Digest()),
+		Generation: 2,
+		Digest:     next.Digest(),
+		At:         Base,
+	}); err != nil {
 		t.Fatal(err)
 	}
 	b.Secret = next

@@ -19,7 +19,14 @@ import (
 func join(t testing.TB, s store.Store, person, role, key string) secret.Text {
 	t.Helper()
 	inv := secret.New("fi_")
-	if err := s.Invite(t.Context(), store.Invitation{Actor: "local:init", Digest: inv.Digest(), Person: person, Role: role, At: Base, ExpiresAt: Base.Add(time.Hour)}); err != nil {
+	if err := s.Invite(t.Context(), store.Invitation{
+		Actor:     "local:init",
+		Digest:    inv.Digest(),
+		Person:    person,
+		Role:      role,
+		At:        Base,
+		ExpiresAt: Base.Add(time.Hour),
+	}); err != nil {
 		t.Fatal(err)
 	}
 	l, sess := login(key, inv, Base)
@@ -48,7 +55,15 @@ func personChanges(t *testing.T, f Fixture) { // R8
 	}
 	// Create an invitation as the person "mo", as an attacker with a stolen session might.
 	made := secret.New("fi_")
-	if err := s.Invite(ctx, store.Invitation{Actor: "person:mo", Session: mo.Digest(), Digest: made.Digest(), Person: "eve", Role: wire.RoleMember, At: Base, ExpiresAt: Base.Add(time.Hour)}); err != nil {
+	if err := s.Invite(ctx, store.Invitation{
+		Actor:     "person:mo",
+		Session:   mo.Digest(),
+		Digest:    made.Digest(),
+		Person:    "eve",
+		Role:      wire.RoleMember,
+		At:        Base,
+		ExpiresAt: Base.Add(time.Hour),
+	}); err != nil {
 		t.Fatal(err)
 	}
 	box, err := s.Admit(ctx, machine.Admission{By: Member, Installation: secret.New("").Digest(), Credential: secret.New("fm_").Digest(), Name: "box"}, Base)
@@ -109,7 +124,14 @@ func personChanges(t *testing.T, f Fixture) { // R8
 	if _, err := s.Login(ctx, l); !errors.Is(err, store.ErrRefused) {
 		t.Fatal("login with an invitation from a locked person, want ErrRefused:", err)
 	}
-	if err := s.Invite(ctx, store.Invitation{Actor: "person:dana", Digest: secret.New("fi_").Digest(), Person: "mo", Role: wire.RoleMember, At: Base, ExpiresAt: Base.Add(time.Hour)}); !errors.Is(err, store.ErrLocked) {
+	if err := s.Invite(ctx, store.Invitation{
+		Actor:     "person:dana",
+		Digest:    secret.New("fi_").Digest(),
+		Person:    "mo",
+		Role:      wire.RoleMember,
+		At:        Base,
+		ExpiresAt: Base.Add(time.Hour),
+	}); !errors.Is(err, store.ErrLocked) {
 		t.Fatal("invitation for a locked person, want ErrLocked:", err)
 	}
 	// A request that was authenticated before the lock must fail if it reaches the store afterwards.
@@ -119,8 +141,21 @@ func personChanges(t *testing.T, f Fixture) { // R8
 	_, editErr := s.Edit(ctx, box.Row.ID, label)
 	_, admitErr := s.Admit(ctx, machine.Admission{By: late, Installation: secret.New("").Digest(), Credential: secret.New("fm_").Digest()}, Base)
 	_, changeErr := s.ChangePerson(ctx, store.PersonChange{By: late, Name: "mo", AddKey: second, At: Base})
-	for i, err := range []error{editErr, admitErr, changeErr, s.CreateToken(ctx, k, secret.New("ft_").Digest(), late), errorOf(s.DeleteToken(ctx, "ci", late, Base)),
-		s.Invite(ctx, store.Invitation{Session: mo.Digest(), Digest: secret.New("fi_").Digest(), Person: "x", Role: wire.RoleMember, At: Base, ExpiresAt: Base.Add(time.Hour)})} {
+	for i, err := range []error{
+		editErr,
+		admitErr,
+		changeErr,
+		s.CreateToken(ctx, k, secret.New("ft_").Digest(), late),
+		errorOf(s.DeleteToken(ctx, "ci", late, Base)),
+		s.Invite(ctx, store.Invitation{
+			Session:   mo.Digest(),
+			Digest:    secret.New("fi_").Digest(),
+			Person:    "x",
+			Role:      wire.RoleMember,
+			At:        Base,
+			ExpiresAt: Base.Add(time.Hour),
+		}),
+	} {
 		if !errors.Is(err, store.ErrSessionEnded) {
 			t.Errorf("late request %d of a locked person: %v, want ErrSessionEnded", i, err)
 		}
@@ -186,7 +221,14 @@ func personChanges(t *testing.T, f Fixture) { // R8
 
 	// The invitation of a person who never logged in can be voided.
 	inv := secret.New("fi_")
-	if err := s.Invite(ctx, store.Invitation{Actor: "person:dana", Digest: inv.Digest(), Person: "zoe", Role: wire.RoleMember, At: Base, ExpiresAt: Base.Add(time.Hour)}); err != nil {
+	if err := s.Invite(ctx, store.Invitation{
+		Actor:     "person:dana",
+		Digest:    inv.Digest(),
+		Person:    "zoe",
+		Role:      wire.RoleMember,
+		At:        Base,
+		ExpiresAt: Base.Add(time.Hour),
+	}); err != nil {
 		t.Fatal(err)
 	}
 	if _, waiting, err := s.Persons(ctx, Base); err != nil || len(waiting) != 1 || waiting[0].Person != "zoe" {
@@ -217,7 +259,8 @@ func personChanges(t *testing.T, f Fixture) { // R8
 	for _, e := range doc.Entries {
 		seen[e.Action] = true
 	}
-	for _, a := range []string{"person.key_add", "person.key_remove", "person.lock", "person.unlock", "person.remove", "person.uninvite", "token.delete", "machine.transfer"} {
+	for _, a := range []string{"person.key_add", "person.key_remove", "person.lock",
+		"person.unlock", "person.remove", "person.uninvite", "token.delete", "machine.transfer"} {
 		if !seen[a] {
 			t.Errorf("%s was not audited", a)
 		}
@@ -254,7 +297,14 @@ func someOwnerCanLogIn(t *testing.T, f Fixture) {
 			default:
 				role := rapid.SampledFrom([]string{wire.RoleOwner, wire.RoleMember}).Draw(t, "role")
 				inv := secret.New("fi_")
-				if err := s.Invite(ctx, store.Invitation{Actor: "person:a", Digest: inv.Digest(), Person: name, Role: role, At: Base, ExpiresAt: Base.Add(time.Hour)}); err != nil {
+				if err := s.Invite(ctx, store.Invitation{
+					Actor:     "person:a",
+					Digest:    inv.Digest(),
+					Person:    name,
+					Role:      role,
+					At:        Base,
+					ExpiresAt: Base.Add(time.Hour),
+				}); err != nil {
 					continue // a locked person cannot be invited
 				}
 				l, _ := login(key, inv, Base)
@@ -303,7 +353,14 @@ func claimedKeys(t *testing.T, f Fixture) {
 	}
 	invited := func(person, key string) (store.Person, error) {
 		inv := secret.New("fi_")
-		if err := s.Invite(ctx, store.Invitation{Actor: "person:dana", Digest: inv.Digest(), Person: person, Role: wire.RoleMember, At: Base, ExpiresAt: Base.Add(time.Hour)}); err != nil {
+		if err := s.Invite(ctx, store.Invitation{
+			Actor:     "person:dana",
+			Digest:    inv.Digest(),
+			Person:    person,
+			Role:      wire.RoleMember,
+			At:        Base,
+			ExpiresAt: Base.Add(time.Hour),
+		}); err != nil {
 			t.Fatal(err)
 		}
 		l, _ := login(key, inv, Base)

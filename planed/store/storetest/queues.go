@@ -87,7 +87,10 @@ func stopTravelsUntilAcknowledged(t *testing.T, f Fixture) { // R37
 	}
 	acknowledge := func(text, refused string) store.OrderOffer {
 		digest := sha256.Sum256([]byte(text))
-		return r.offer(b, order.Claim{Have: []string{"hangs"}, Stopped: []wire.StopReceipt{{Order: "hangs", Digest: hex.EncodeToString(digest[:]), Refused: refused}}})
+		return r.offer(b, order.Claim{
+			Have:    []string{"hangs"},
+			Stopped: []wire.StopReceipt{{Order: "hangs", Digest: hex.EncodeToString(digest[:]), Refused: refused}},
+		})
 	}
 	if did := stop(Other, "hangs", "x"); !errors.Is(did.Err, store.ErrNotFound) {
 		t.Errorf("a stranger's stop: %+v", did)
@@ -291,7 +294,14 @@ func (r *rollout) joinAt(name, key string) {
 	r.Helper()
 	invitation, until := secret.New("fi_").Digest(), r.now.Add(time.Hour)
 	err := r.s.Invite(r.Context(), store.Invitation{Actor: "local:test", Digest: invitation, Person: name, Role: wire.RoleMember, At: r.now, ExpiresAt: until})
-	_, notIn := r.s.Login(r.Context(), store.Login{Fingerprint: key, Key: "k", Invitation: invitation, Session: secret.New("fs_").Digest(), At: r.now, ExpiresAt: until})
+	_, notIn := r.s.Login(r.Context(), store.Login{
+		Fingerprint: key,
+		Key:         "k",
+		Invitation:  invitation,
+		Session:     secret.New("fs_").Digest(),
+		At:          r.now,
+		ExpiresAt:   until,
+	})
 	if err := errors.Join(err, notIn); err != nil {
 		r.Fatal(err)
 	}

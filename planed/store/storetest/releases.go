@@ -250,7 +250,8 @@ func releaseOutlivesItsBatches(t *testing.T, f Fixture) {
 	leaves(2) // the latest version keeps its results
 	r.publish(wire.ReleaseMark{Name: "till", Number: 2}, Owner)
 	leaves(0)
-	if found := r.releases(); len(found.Orders) > 0 || !slices.ContainsFunc(found.Releases[0].Good, func(a wire.BatchAbout) bool { return *a.Release == mark }) {
+	if found := r.releases(); len(found.Orders) > 0 ||
+		!slices.ContainsFunc(found.Releases[0].Good, func(a wire.BatchAbout) bool { return *a.Release == mark }) {
 		t.Errorf("the releases are %+v", found)
 	}
 }

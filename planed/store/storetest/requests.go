@@ -96,7 +96,13 @@ func rotationsUnderWay(t *testing.T, f Fixture) { // R16, R20
 	b.send(t, s, b.Secret, Base.Add(time.Hour+3*time.Minute))
 	want("keeps checking, but does not rotate", store.Rotations{Requested: 1, Stuck: 1})
 	two := secret.New("fm_")
-	did, err := s.Rotate(t.Context(), store.Rotation{Machine: b.ID, Presented: machine.Bearer(b.Secret.Digest()), Generation: 2, Digest: two.Digest(), At: Base.Add(time.Hour + 3*time.Minute)})
+	did, err := s.Rotate(t.Context(), store.Rotation{
+		Machine:    b.ID,
+		Presented:  machine.Bearer(b.Secret.Digest()),
+		Generation: 2,
+		Digest:     two.Digest(),
+		At:         Base.Add(time.Hour + 3*time.Minute),
+	})
 	if err != nil || !did.Staged {
 		t.Fatal(did, err)
 	}

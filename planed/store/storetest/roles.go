@@ -42,7 +42,14 @@ func authorOf(t *testing.T, s store.Store, session secret.Text) machine.By {
 func inviteAs(t *testing.T, s store.Store, by machine.By, person, role string) secret.Text {
 	t.Helper()
 	invitation := secret.New("fi_")
-	err := s.Invite(t.Context(), store.Invitation{Actor: by.Actor, Digest: invitation.Digest(), Person: person, Role: role, At: Base, ExpiresAt: Base.Add(time.Hour)})
+	err := s.Invite(t.Context(), store.Invitation{
+		Actor:     by.Actor,
+		Digest:    invitation.Digest(),
+		Person:    person,
+		Role:      role,
+		At:        Base,
+		ExpiresAt: Base.Add(time.Hour),
+	})
 	if err != nil {
 		t.Fatal(err)
 	}

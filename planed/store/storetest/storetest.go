@@ -169,8 +169,13 @@ func (b *Box) raw(t *testing.T, s store.Store, sec secret.Text, seq uint64, at t
 	digest := secret.Of(fmt.Sprintf("%+v %v", b.Body, b.Body.Readiness)).Digest()
 	return s.Check(t.Context(), store.CheckIn{
 		Machine: b.ID,
-		CheckIn: machine.CheckIn{Presented: machine.Bearer(sec.Digest()), Mark: wire.CheckHeader{Instance: b.Instance, Seq: seq}, Digest: [16]byte(digest[:16]), At: at},
-		Body:    func() (*wire.CheckBody, error) { c := b.Body; return &c, nil },
+		CheckIn: machine.CheckIn{
+			Presented: machine.Bearer(sec.Digest()),
+			Mark:      wire.CheckHeader{Instance: b.Instance, Seq: seq},
+			Digest:    [16]byte(digest[:16]),
+			At:        at,
+		},
+		Body: func() (*wire.CheckBody, error) { c := b.Body; return &c, nil },
 	})
 }
 
@@ -343,7 +348,12 @@ func ownership(t *testing.T, f Fixture) { // R8, R13
 	defer s.Close()
 	b := newBox(t, s, Member)
 	name, kind := "x", "rotate"
-	for _, ch := range []store.Change{{Rename: &name}, {Label: &store.LabelChange{Set: map[string]string{"a": "b"}}}, {Ask: &machine.Wish{Kind: kind}}, {Delete: true}} {
+	for _, ch := range []store.Change{
+		{Rename: &name},
+		{Label: &store.LabelChange{Set: map[string]string{"a": "b"}}},
+		{Ask: &machine.Wish{Kind: kind}},
+		{Delete: true},
+	} {
 		ch.At = Base
 		for _, by := range []machine.By{Other, {Actor: "person:"}} {
 			ch.By = by
@@ -409,7 +419,13 @@ func reopen(t *testing.T, f Fixture) {
 	b.send(t, s, b.Secret, Base)
 	b.send(t, s, b.Secret, Base.Add(time.Minute))
 	two := secret.New("fm_")
-	if _, err := s.Rotate(t.Context(), store.Rotation{Machine: b.ID, Presented: machine.Bearer(b.Secret.Digest()), Generation: 2, Digest: two.Digest(), At: Base}); err != nil {
+	if _, err := s.Rotate(t.Context(), store.Rotation{
+		Machine:    b.ID,
+		Presented:  machine.Bearer(b.Secret.Digest()),
+		Generation: 2,
+		Digest:     two.Digest(),
+		At:         Base,
+	}); err != nil {
 		t.Fatal(err)
 	}
 	dead := newBox(t, s, Owner)
@@ -484,7 +500,12 @@ func auditChain(t *testing.T, f Fixture) {
 	for _, q := range []struct {
 		f store.AuditFilter
 		n int
-	}{{store.AuditFilter{Machine: b.ID}, 3}, {store.AuditFilter{After: 3}, 2}, {store.AuditFilter{Limit: 2}, 2}, {store.AuditFilter{Since: Base.Add(time.Minute)}, 1}} {
+	}{
+		{store.AuditFilter{Machine: b.ID}, 3},
+		{store.AuditFilter{After: 3}, 2},
+		{store.AuditFilter{Limit: 2}, 2},
+		{store.AuditFilter{Since: Base.Add(time.Minute)}, 1},
+	} {
 		if got, err := s.Audit(t.Context(), q.f); err != nil || len(got.Entries) != q.n || got.Head != head {
 			t.Errorf("filter %+v: %d entries, want %d, %v", q.f, len(got.Entries), q.n, err)
 		}

@@ -40,7 +40,13 @@ func rights(t testing.TB, s store.Store, by machine.By, at time.Time) map[string
 		"remove a person": person("ola", store.PersonChange{Remove: true}),
 		"invite": s.Invite(ctx, store.Invitation{Actor: by.Actor, Session: by.Session, Proof: by.Proof, Digest: secret.New("fi_").Digest(),
 			Person: "eve", Role: wire.RoleOwner, At: at, ExpiresAt: at.Add(time.Hour)}),
-		"create a token": s.CreateToken(ctx, store.Token{Name: name, Owner: "dana", Scopes: []string{"read"}, CreatedAt: at, ExpiresAt: at.Add(time.Hour)}, secret.New("ft_").Digest(), by),
+		"create a token": s.CreateToken(ctx, store.Token{
+			Name:      name,
+			Owner:     "dana",
+			Scopes:    []string{"read"},
+			CreatedAt: at,
+			ExpiresAt: at.Add(time.Hour),
+		}, secret.New("ft_").Digest(), by),
 		"delete a token": errorOf(s.DeleteToken(ctx, "ci", by, at)),
 		"transfer":       transfer,
 	}
@@ -68,10 +74,20 @@ func changesNeedAKey(t *testing.T, fresh func(*testing.T) Fixture) {
 			join(t, s, "mo", wire.RoleMember, "SHA256:m")
 			join(t, s, "ola", wire.RoleMember, "SHA256:o")
 			join(t, s, "eli", wire.RoleMember, "SHA256:e")
-			if _, err := s.ChangePerson(t.Context(), store.PersonChange{By: Owner, At: Base, Name: "dana", AddKey: &store.Key{Fingerprint: "SHA256:spare", Key: "sk-ssh-ed25519@openssh.com AAAA"}}); err != nil {
+			if _, err := s.ChangePerson(t.Context(), store.PersonChange{
+				By:     Owner,
+				At:     Base,
+				Name:   "dana",
+				AddKey: &store.Key{Fingerprint: "SHA256:spare", Key: "sk-ssh-ed25519@openssh.com AAAA"},
+			}); err != nil {
 				t.Fatal(err)
 			}
-			if err := s.CreateToken(t.Context(), store.Token{Name: "ci", Owner: "dana", CreatedAt: Base, ExpiresAt: Base.Add(time.Hour)}, secret.New("ft_").Digest(), Owner); err != nil {
+			if err := s.CreateToken(t.Context(), store.Token{
+				Name:      "ci",
+				Owner:     "dana",
+				CreatedAt: Base,
+				ExpiresAt: Base.Add(time.Hour),
+			}, secret.New("ft_").Digest(), Owner); err != nil {
 				t.Fatal(err)
 			}
 			by := Owner
@@ -122,7 +138,14 @@ func newKeysVouchLater(t *testing.T, f Fixture) {
 		t.Fatal(err)
 	}
 	inv := secret.New("fi_")
-	if err := s.Invite(ctx, store.Invitation{Actor: "person:dana", Digest: inv.Digest(), Person: "dana", Role: wire.RoleOwner, At: Base, ExpiresAt: Base.Add(time.Hour)}); err != nil {
+	if err := s.Invite(ctx, store.Invitation{
+		Actor:     "person:dana",
+		Digest:    inv.Digest(),
+		Person:    "dana",
+		Role:      wire.RoleOwner,
+		At:        Base,
+		ExpiresAt: Base.Add(time.Hour),
+	}); err != nil {
 		t.Fatal(err)
 	}
 	l, session := login("SHA256:other", inv, Base)
@@ -178,7 +201,14 @@ func removedKeysStayAway(t *testing.T, f Fixture) {
 		}
 	}
 	inv := secret.New("fi_")
-	if err := s.Invite(ctx, store.Invitation{Actor: "person:dana", Digest: inv.Digest(), Person: "mo", Role: wire.RoleMember, At: at(5), ExpiresAt: at(9)}); err != nil {
+	if err := s.Invite(ctx, store.Invitation{
+		Actor:     "person:dana",
+		Digest:    inv.Digest(),
+		Person:    "mo",
+		Role:      wire.RoleMember,
+		At:        at(5),
+		ExpiresAt: at(9),
+	}); err != nil {
 		t.Fatal(err)
 	}
 	l, _ = login("SHA256:thief", inv, at(6))
@@ -200,7 +230,14 @@ func removedKeysStayAway(t *testing.T, f Fixture) {
 			t.Fatal(err)
 		}
 	}
-	if err := s.Invite(ctx, store.Invitation{Actor: "person:mo", Digest: secret.New("fi_").Digest(), Person: "eve", Role: wire.RoleMember, At: at(8), ExpiresAt: at(99)}); err != nil {
+	if err := s.Invite(ctx, store.Invitation{
+		Actor:     "person:mo",
+		Digest:    secret.New("fi_").Digest(),
+		Person:    "eve",
+		Role:      wire.RoleMember,
+		At:        at(8),
+		ExpiresAt: at(99),
+	}); err != nil {
 		t.Fatal(err)
 	}
 	did, err = do(9, store.PersonChange{Unlock: true, Since: at(8)})
@@ -317,7 +354,15 @@ func recoveryEvictsThieves(t *testing.T, f Fixture) {
 		}
 	}
 	inv := secret.New("fi_")
-	if err := s.Invite(ctx, store.Invitation{Actor: "local:recover-owner", Digest: inv.Digest(), Person: "dana", Role: wire.RoleOwner, At: Base, ExpiresAt: Base.Add(time.Hour), Alone: true}); err != nil {
+	if err := s.Invite(ctx, store.Invitation{
+		Actor:     "local:recover-owner",
+		Digest:    inv.Digest(),
+		Person:    "dana",
+		Role:      wire.RoleOwner,
+		At:        Base,
+		ExpiresAt: Base.Add(time.Hour),
+		Alone:     true,
+	}); err != nil {
 		t.Fatal(err)
 	}
 	for name, session := range map[string]secret.Text{"dana": dana, "eve": eve} {

@@ -249,7 +249,8 @@ func disk(ctx context.Context, h sdk.Host, f sdk.Facts) (found []sdk.Finding, er
 	if s := below(st.BytesFree, floor.DiskBlock, floor.DiskWarn); s != "" && st.BytesTotal+st.BytesFree > 0 {
 		found = append(found, sdk.Finding{
 			Code: DiskFloor, Severity: s,
-			Detail: fmt.Sprintf("%s free on the file system of %s; warnings start below %s, and work stops below %s", size(st.BytesFree), where, size(floor.DiskWarn), size(floor.DiskBlock)),
+			Detail: fmt.Sprintf("%s free on the file system of %s; warnings start below %s, and work stops below %s",
+				size(st.BytesFree), where, size(floor.DiskWarn), size(floor.DiskBlock)),
 			Remedy: "delete files on the file system of " + where + byRepair + "rm FILE",
 		})
 	}
@@ -257,7 +258,8 @@ func disk(ctx context.Context, h sdk.Host, f sdk.Facts) (found []sdk.Finding, er
 		if s := below(st.FilesFree, inodeBlock, inodeWarn); s != "" {
 			found = append(found, sdk.Finding{
 				Code: InodeFloor, Severity: s,
-				Detail: fmt.Sprintf("%d inodes free on the file system of %s; warnings start below %d, and work stops below %d", st.FilesFree, where, inodeWarn, inodeBlock),
+				Detail: fmt.Sprintf("%d inodes free on the file system of %s; warnings start below %d, and work stops below %d",
+					st.FilesFree, where, inodeWarn, inodeBlock),
 				Remedy: "delete files on the file system of " + where + byRepair + "rm FILE",
 			})
 		}
@@ -276,7 +278,8 @@ func memory(ctx context.Context, h sdk.Host, f sdk.Facts) ([]sdk.Finding, error)
 	}
 	return []sdk.Finding{{
 		Code: MemoryFloor, Severity: s,
-		Detail: fmt.Sprintf("%s of memory available; warnings start below %s, and work stops below %s", size(free), size(floor.MemoryWarn), size(floor.MemoryBlock)),
+		Detail: fmt.Sprintf("%s of memory available; warnings start below %s, and work stops below %s",
+			size(free), size(floor.MemoryWarn), size(floor.MemoryBlock)),
 		Remedy: "stop programs that use a lot of memory, or add memory" + byRepair + "COMMAND",
 	}}, nil
 }

@@ -130,7 +130,8 @@ func (Manager) Render(_ context.Context, f sdk.Facts, s sdk.Spec) (sdk.Rendered,
 		}
 		out.StartArgv, out.RestartArgv = kickArgv(f, s), kickArgv(f, s, "-k")
 		j.LimitLoadToSessionType = []string{"Aqua", "Background"}
-		out.Caveats = append(out.Caveats, "In user scope, the agent starts after a reboot only when the account logs in. If it was started in a desktop session, it stops with that session.")
+		out.Caveats = append(out.Caveats,
+			"In user scope, the agent starts after a reboot only when the account logs in. If it was started in a desktop session, it stops with that session.")
 	}
 	b, err := plist.MarshalIndent(j, plist.XMLFormat, "\t")
 	if err != nil {

@@ -96,7 +96,8 @@ func example() sdk.Spec {
 
 func TestPropertyListHasRequiredSettings(t *testing.T) { // R34
 	for scope, path := range map[sdk.Scope]string{
-		sdk.ScopeUser: "/Users/dana/Library/LaunchAgents/example.fleet.fleet-agent.plist", sdk.ScopeSystem: "/Library/LaunchDaemons/example.fleet.fleet-agent.dana.plist",
+		sdk.ScopeUser:   "/Users/dana/Library/LaunchAgents/example.fleet.fleet-agent.plist",
+		sdk.ScopeSystem: "/Library/LaunchDaemons/example.fleet.fleet-agent.dana.plist",
 	} {
 		s := example()
 		s.Scope = scope
@@ -111,7 +112,8 @@ func TestPropertyListHasRequiredSettings(t *testing.T) { // R34
 		if _, err := plist.Unmarshal(r.Files[0].Content, &got); err != nil {
 			t.Fatal(err)
 		}
-		if got["ProcessType"] != "Interactive" || got["AbandonProcessGroup"] != true || got["RunAtLoad"] != true || got["Label"] != r.Unit || got["ExitTimeOut"] != uint64(20) {
+		if got["ProcessType"] != "Interactive" || got["AbandonProcessGroup"] != true ||
+			got["RunAtLoad"] != true || got["Label"] != r.Unit || got["ExitTimeOut"] != uint64(20) {
 			t.Errorf("property list: got %v, want an interactive job that runs at load, abandons its group and has 20s to exit", got)
 		}
 		if got["MaterializeDatalessFiles"] != true {
@@ -206,7 +208,12 @@ func FuzzPropertyList(f *testing.F) {
 
 // FuzzStatus checks that parsePrint returns a valid status for any output.
 func FuzzStatus(f *testing.F) {
-	for _, s := range []string{"x = {\n\tstate = running\n\tpid = 7\n}", "state = not running\nlast exit code = 78: EX_CONFIG", "pid = -1\nlast exit code = -9223372036854775808", "state = \xff"} {
+	for _, s := range []string{
+		"x = {\n\tstate = running\n\tpid = 7\n}",
+		"state = not running\nlast exit code = 78: EX_CONFIG",
+		"pid = -1\nlast exit code = -9223372036854775808",
+		"state = \xff",
+	} {
 		f.Add(s)
 	}
 	f.Fuzz(func(t *testing.T, out string) {

@@ -60,7 +60,13 @@ func (Manager) Detect(ctx context.Context, h sdk.Host) (sdk.Detection, error) {
 	if f.Privilege == sdk.PrivilegeNone {
 		return sdk.Detection{Reason: "OpenRC supports only system scope, which requires root or sudo"}, nil
 	}
-	return sdk.Detection{Score: 100, Reason: "the machine was booted by OpenRC", Scopes: []sdk.Scope{sdk.ScopeSystem}, SparesSessions: true, LatchAware: true}, nil
+	return sdk.Detection{
+		Score:          100,
+		Reason:         "the machine was booted by OpenRC",
+		Scopes:         []sdk.Scope{sdk.ScopeSystem},
+		SparesSessions: true,
+		LatchAware:     true,
+	}, nil
 }
 
 // asRoot runs a command, and returns an error unless it succeeds.

@@ -220,7 +220,8 @@ func TestConcurrentStartsRunOneAgent(t *testing.T) {
 func TestStopKeepsSessions(t *testing.T) { // R34
 	tier.NeedLinux(t) // the script uses setsid(1)
 	w := newWorld(t, "plain")
-	w.Program(filepath.Join(w.Data, "agentd"), "trap 'exit 0' TERM\nsetsid sleep 300 </dev/null >/dev/null 2>&1 &\necho $! >\"$(dirname \"$0\")/session\"\n"+readyAndIdle)
+	w.Program(filepath.Join(w.Data, "agentd"),
+		"trap 'exit 0' TERM\nsetsid sleep 300 </dev/null >/dev/null 2>&1 &\necho $! >\"$(dirname \"$0\")/session\"\n"+readyAndIdle)
 	start(t, w)
 	b, err := os.ReadFile(filepath.Join(w.Data, "session"))
 	if err != nil {

@@ -139,7 +139,8 @@ func TestUnitKeepsSessionsAndRespectsLatch(t *testing.T) { // R29, R34
 	if r.Unit != "fleet-agent@dana.service" || r.Files[0].Path != "/etc/systemd/system/fleet-agent@dana.service" || r.Files[0].Owner != "root" {
 		t.Errorf("render(s): got %+v, want root's system unit fleet-agent@dana.service", r)
 	}
-	for _, line := range []string{"User=dana", "RuntimeDirectory=fleet-agent/dana", "RuntimeDirectoryMode=0700", "RuntimeDirectoryPreserve=yes", "WantedBy=multi-user.target"} {
+	for _, line := range []string{"User=dana", "RuntimeDirectory=fleet-agent/dana",
+		"RuntimeDirectoryMode=0700", "RuntimeDirectoryPreserve=yes", "WantedBy=multi-user.target"} {
 		if !strings.Contains(string(r.Files[0].Content), "\n"+line+"\n") {
 			t.Errorf("no line %q", line)
 		}
@@ -179,7 +180,8 @@ func TestSystemdAcceptsUnit(t *testing.T) {
 		t.Skip("systemd-analyze is not installed")
 	}
 	for _, name := range []string{
-		"plain", "with space", "percent%h", "dollar$HOME", "it's", `say"hi"`, `back\slash`, "a=b", "ünïcødé-日本", "semi;colon", "(paren)", "~tilde", "#hash", "{brace}", "`tick`", "&<>", "*?[x]", "-dash", "@at", ":colon", "!bang", "+plus",
+		"plain", "with space", "percent%h", "dollar$HOME", "it's", `say"hi"`, `back\slash`, "a=b", "ünïcødé-日本", "semi;colon",
+		"(paren)", "~tilde", "#hash", "{brace}", "`tick`", "&<>", "*?[x]", "-dash", "@at", ":colon", "!bang", "+plus",
 	} {
 		t.Run(name, func(t *testing.T) {
 			w := world.New(t, name)
@@ -381,7 +383,12 @@ func FuzzUnit(f *testing.F) {
 
 // FuzzStatus checks that parseStatus returns a valid status for any output.
 func FuzzStatus(f *testing.F) {
-	for _, s := range []string{"LoadState=loaded\nActiveState=active\nSubState=running\nMainPID=42\nUnitFileState=enabled\nStateChangeTimestamp=@1700000000\n", "LoadState=masked\n", "MainPID=-1\nStateChangeTimestamp=@9223372036854775807\nExecMainStatus=99999999999\nExecMainCode=2\n", "a\xff=b\nActiveState=failed"} {
+	for _, s := range []string{
+		"LoadState=loaded\nActiveState=active\nSubState=running\nMainPID=42\nUnitFileState=enabled\nStateChangeTimestamp=@1700000000\n",
+		"LoadState=masked\n",
+		"MainPID=-1\nStateChangeTimestamp=@9223372036854775807\nExecMainStatus=99999999999\nExecMainCode=2\n",
+		"a\xff=b\nActiveState=failed",
+	} {
 		f.Add(s)
 	}
 	f.Fuzz(func(t *testing.T, out string) {

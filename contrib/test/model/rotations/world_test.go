@@ -297,7 +297,12 @@ func (w *world) must(format string, args ...any) result {
 func (w *world) client() *planeclient.Client {
 	workstation := w.workstation()
 	session := strings.TrimSpace(string(w.read(filepath.Join(workstation.Dir(), "session"))))
-	client, err := planeclient.New(planeclient.Options{URL: workstation.URL(), RootsPEM: workstation.RootsPEM(), Token: secret.Of(session), Context: w.network.context()})
+	client, err := planeclient.New(planeclient.Options{
+		URL:      workstation.URL(),
+		RootsPEM: workstation.RootsPEM(),
+		Token:    secret.Of(session),
+		Context:  w.network.context(),
+	})
 	w.check(err)
 	return client
 }

@@ -23,7 +23,9 @@ type Pacing struct {
 func (o *Pacing) Flags() command.Flags {
 	return command.Flags{
 		command.NumberOrPercent(&o.canary, "canary", 0, "wait for `N` machines, or N%, to succeed before starting the rest"),
-		command.NumberOrPercent(&o.parallel, "parallel", 0, "run on at most `N` machines at a time, or on N% (default: all; with --max-failed or phases, one more after each success)").SetOnCommandLine(&o.parallelTyped),
+		command.NumberOrPercent(&o.parallel, "parallel", 0,
+			"run on at most `N` machines at a time, or on N% (default: all; with --max-failed or phases, one more after each success)").
+			SetOnCommandLine(&o.parallelTyped),
 		command.Int(&o.maxFailed, "max-failed", 0, "cancel the rest after `N` failures; 0 means no limit").SetOutsideConfig(&o.MaxFailedGiven),
 	}
 }

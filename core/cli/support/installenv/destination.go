@@ -30,7 +30,8 @@ func (d *Destination) SSHFlags() command.Flags { return cmdflags.SSHFlags(&d.Ssh
 func (d *Destination) ConfirmFlags() command.Flags {
 	return command.Flags{
 		command.Strings(&d.Fingerprints, "fingerprint", "confirm the host key `SHA256:…`, or HOP=SHA256:… for a jump host"),
-		command.Choice(&d.trust, trustFlag, "", "accept `EVIDENCE` as confirmation of a host key: known_hosts, cert-authority or unchanged", "known_hosts", "cert-authority", "unchanged"),
+		command.Choice(&d.trust, trustFlag, "", "accept `EVIDENCE` as confirmation of a host key: known_hosts, cert-authority or unchanged",
+			"known_hosts", "cert-authority", "unchanged"),
 	}.For("SSH")
 }
 

@@ -16,7 +16,14 @@ import (
 
 // Until polls the machine's record until test() returns true. It keeps retrying if the plane is unreachable.
 // If limit is 0, it waits forever. "want" names the state in the error for a timeout.
-func Until(ctx context.Context, m wire.Machine, test func(wire.Machine) bool, want string, limit time.Duration, fetch func(context.Context) (wire.Machine, error)) (wire.Machine, error) {
+func Until(
+	ctx context.Context,
+	m wire.Machine,
+	test func(wire.Machine) bool,
+	want string,
+	limit time.Duration,
+	fetch func(context.Context) (wire.Machine, error),
+) (wire.Machine, error) {
 	within := ctx
 	if limit > 0 {
 		var cancel context.CancelFunc
@@ -48,10 +55,12 @@ func Until(ctx context.Context, m wire.Machine, test func(wire.Machine) bool, wa
 func notYet(m wire.Machine, want string, limit time.Duration) error {
 	name := phrase.MachineName(m.Name, m.ID)
 	if m.Lifecycle.State == wire.LifecycleStopped && (want == wire.Ready || want == wire.Present) {
-		return fault.New(fault.NotYet, "not_yet", "after %v, %s is still not %s: its agent is %s", limit, name, want, phrase.Clean(phrase.LifecycleWords(m.Lifecycle))).
+		return fault.New(fault.NotYet, "not_yet", "after %v, %s is still not %s: its agent is %s",
+			limit, name, want, phrase.Clean(phrase.LifecycleWords(m.Lifecycle))).
 			WithHint("fleet start %s", command.Quote(name))
 	}
-	f := fault.New(fault.NotYet, "not_yet", "after %v, %s is still not %s: %s", limit, name, want, phrase.Clean(cmp.Or(phrase.WhyNoWork(m), "it is present and accepting work")))
+	f := fault.New(fault.NotYet, "not_yet", "after %v, %s is still not %s: %s",
+		limit, name, want, phrase.Clean(cmp.Or(phrase.WhyNoWork(m), "it is present and accepting work")))
 	var remedies []string
 	for _, b := range m.Readiness.Blockers {
 		if want != wire.Ready || !b.Blocks() {

@@ -57,7 +57,8 @@ func (n Namesake) String() string {
 
 // Advice describes the machine, and says how to make the name unique.
 func (n Namesake) Advice() string {
-	return fmt.Sprintf("%s; refer to the machines by ID, or rename one with fleet rename; if %[2]s no longer exists, run: fleet delete %[2]s", n, phrase.Clean(n.ID))
+	return fmt.Sprintf("%s; refer to the machines by ID, or rename one with fleet rename; if %[2]s no longer exists, run: fleet delete %[2]s",
+		n, phrase.Clean(n.ID))
 }
 
 // KnownLinks loads this workstation's SSH links for Namesakes. Errors are ignored, because the links are optional.

@@ -13,7 +13,9 @@ import (
 )
 
 // RenameDevice renames a machine, and makes the releases of the devices that it has replaced follow it (R53).
-func RenameDevice(ctx context.Context, c *factory.Call, plane *localstate.Plane, client *planeclient.Client, m wire.Machine, name string) (wire.Machine, error) {
+func RenameDevice(
+	ctx context.Context, c *factory.Call, plane *localstate.Plane, client *planeclient.Client, m wire.Machine, name string,
+) (wire.Machine, error) {
 	signed, err := plane.Entries().Get(m.ID)
 	if err != nil {
 		return m, err

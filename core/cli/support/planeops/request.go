@@ -25,7 +25,8 @@ func RequireAnswers(ctx context.Context, p *planeclient.Client, id, kind string)
 		return err
 	}
 	name := phrase.MachineName(m.Name, m.ID)
-	return fault.New(fault.Refused, tooold.CodeAgent, "the agent of %s (version %s) or the plane is too old for this request", name, phrase.Clean(m.Agent.Version)).
+	return fault.New(fault.Refused, tooold.CodeAgent,
+		"the agent of %s (version %s) or the plane is too old for this request", name, phrase.Clean(m.Agent.Version)).
 		WithHint("fleet update %s", command.Quote(name))
 }
 
@@ -42,7 +43,14 @@ func WhenAnswered(m wire.Machine) string {
 
 // AwaitAnswer waits until the machine answers a pending request or the limit expires. A limit of 0 means no
 // limit.
-func AwaitAnswer(ctx context.Context, o *fanout.One, m wire.Machine, limit time.Duration, answered func(wire.Machine) bool, fetch func(context.Context) (wire.Machine, error)) error {
+func AwaitAnswer(
+	ctx context.Context,
+	o *fanout.One,
+	m wire.Machine,
+	limit time.Duration,
+	answered func(wire.Machine) bool,
+	fetch func(context.Context) (wire.Machine, error),
+) error {
 	if m.Lifecycle.State != wire.LifecycleRunning {
 		o.Notef("waiting: %s", WhenAnswered(m))
 	}

@@ -288,9 +288,11 @@ func relayDepot(c *factory.Call) (depot.Location, error) {
 	case err != nil:
 		return depot.Location{}, err
 	case chosen == nil:
-		return depot.Location{}, fault.New(fault.Refused, "no_depot", "a relayed connection requires the built-in depot, but no depot is configured").WithHint("fleet help depot")
+		return depot.Location{}, fault.New(fault.Refused, "no_depot", "a relayed connection requires the built-in depot, but no depot is configured").
+			WithHint("fleet help depot")
 	case chosen.Bucket != "":
-		return depot.Location{}, fault.New(fault.Refused, "no_depot", "a bucket cannot relay connections; run depotd just for relaying, and select it with: fleet depot use URL --pin PIN --for-meetings")
+		return depot.Location{}, fault.New(fault.Refused, "no_depot",
+			"a bucket cannot relay connections; run depotd just for relaying, and select it with: fleet depot use URL --pin PIN --for-meetings")
 	}
 	return *chosen, nil
 }

@@ -39,7 +39,8 @@ func decodeScript(name string, saved []byte) ([]byte, error) {
 	case len(bytes.TrimSpace(script)) == 0:
 		return nil, fault.Usagef("the script %s is empty", name)
 	case bytes.Contains(textfile.FirstLine(script), []byte{0}):
-		return nil, fault.Usagef("the script %s is not a text file", name).WithSteps(remedy.Fix("to run a binary, copy it with fleet cp, and pass its path after --"))
+		return nil, fault.Usagef("the script %s is not a text file", name).
+			WithSteps(remedy.Fix("to run a binary, copy it with fleet cp, and pass its path after --"))
 	case len(script) > wire.MaxOrderInput:
 		return nil, fault.Usagef("after conversion to UTF-8, the script exceeds the limit of %d KiB per order", wire.MaxOrderInput>>10)
 	}

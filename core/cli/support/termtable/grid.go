@@ -37,7 +37,13 @@ func Of(c *command.Call) Screen {
 	if width == 0 {
 		return Screen{W: out, NoHeader: c.NoHeader, Width: anyWidth}
 	}
-	return Screen{W: out, NoHeader: c.NoHeader, Verbose: cmdflags.GlobalsOf(c).Verbose, Width: max(width, tableWidth), Color: c.Getenv("NO_COLOR") == "" && c.Getenv("TERM") != "dumb"}
+	return Screen{
+		W:        out,
+		NoHeader: c.NoHeader,
+		Verbose:  cmdflags.GlobalsOf(c).Verbose,
+		Width:    max(width, tableWidth),
+		Color:    c.Getenv("NO_COLOR") == "" && c.Getenv("TERM") != "dumb",
+	}
 }
 
 // Shade is the color of a word on a terminal.

@@ -23,9 +23,11 @@ type Options struct {
 // Flags returns the proxy flags. Read interprets them.
 func (o *Options) Flags() command.Flags {
 	return command.Flags{
-		command.String(&o.url, "proxy", "", "`URL` of the machine's proxy, or 'off' for no proxy, or 'login' to take HTTPS_PROXY from the account's login environment").SetAnywhere(&o.urlSet),
+		command.String(&o.url, "proxy", "",
+			"`URL` of the machine's proxy, or 'off' for no proxy, or 'login' to take HTTPS_PROXY from the account's login environment").SetAnywhere(&o.urlSet),
 		command.String(&o.file, "proxy-file", "", "`FILE` with a proxy URL that contains a password, or - for standard input").SetAnywhere(&o.fileSet),
-		command.String(&o.direct, "no-proxy", "", "`HOSTS` that the machine reaches directly; overrides NO_PROXY from the account's login environment").SetAnywhere(&o.directSet),
+		command.String(&o.direct, "no-proxy", "",
+			"`HOSTS` that the machine reaches directly; overrides NO_PROXY from the account's login environment").SetAnywhere(&o.directSet),
 	}.For("the proxy")
 }
 

@@ -53,7 +53,8 @@ func ChooseEntry(machine string, labels map[string]string, exists func(name stri
 		return matching[0], nil
 	}
 	slices.Sort(matching)
-	return "", fault.New(fault.Refused, CodeEntryAmbiguous, "no order was created because the machine matches several per-machine files: %s", strings.Join(matching, " and ")).
+	return "", fault.New(fault.Refused, CodeEntryAmbiguous,
+		"no order was created because the machine matches several per-machine files: %s", strings.Join(matching, " and ")).
 		WithSteps(remedy.Fix("remove one of these labels, or add a file named after the machine"))
 }
 

@@ -30,12 +30,15 @@ func TestWorkThatReliesOnKey(t *testing.T) { // R53
 		"one on a failure":          want("", state(3, history.Failed), verdict(3, "gone", history.Failed)),
 		"an old version":            want("", signedBy(1, "gone"), checks),
 		"that is installed":         want("", signedBy(1, "gone"), has(1)),
-		"with only an undo":         want("", signedBy(1, "gone"), has(1), edit(1, func(v *history.Revision) { v.Content.Work.Phases = new(wire.OrderPhases) })),
-		"and damaged":               want("", signedBy(1, "gone"), has(1), damaged(1)),
-		"with a check":              want("till=v1 published or kept it[stable] [] 0", signedBy(1, "gone"), has(1), checks),
-		"of an old agent":           want("till=v1 published or kept it[] [stable] 0", signedBy(1, "gone"), has(1), checks, reports(func(m *wire.ReleaseMachine) { m.Rings = false })),
-		"from before its update":    want("till=v1 published or kept it[] [stable] 0", signedBy(1, "gone"), has(1), checks, reports(func(m *wire.ReleaseMachine) { m.Has[0].CheckUnbound = true })),
-		"an order waits":            want("till=v1 published or kept it[] [] 1", signedBy(1, "gone"), ordered(1), ordered(1, expired), ordered(1, ofNoRelease)),
+		"with only an undo": want("", signedBy(1, "gone"), has(1),
+			edit(1, func(v *history.Revision) { v.Content.Work.Phases = new(wire.OrderPhases) })),
+		"and damaged":  want("", signedBy(1, "gone"), has(1), damaged(1)),
+		"with a check": want("till=v1 published or kept it[stable] [] 0", signedBy(1, "gone"), has(1), checks),
+		"of an old agent": want("till=v1 published or kept it[] [stable] 0",
+			signedBy(1, "gone"), has(1), checks, reports(func(m *wire.ReleaseMachine) { m.Rings = false })),
+		"from before its update": want("till=v1 published or kept it[] [stable] 0",
+			signedBy(1, "gone"), has(1), checks, reports(func(m *wire.ReleaseMachine) { m.Has[0].CheckUnbound = true })),
+		"an order waits": want("till=v1 published or kept it[] [] 1", signedBy(1, "gone"), ordered(1), ordered(1, expired), ordered(1, ofNoRelease)),
 	})
 }
 

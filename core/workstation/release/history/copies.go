@@ -92,10 +92,12 @@ func (r *Release) chooseStoredCopy(s CopySearch) (string, Copy, error) {
 	case stored == AdmissionCopy:
 		return name, stored, nil
 	case stored == ExpiredCopy:
-		return "", NoCopy, fault.New(fault.NotFound, orderspec.CodeNoEntry, "no order was created because the per-machine file in %s was encrypted for the machine's admission more than %d days ago",
+		return "", NoCopy, fault.New(fault.NotFound, orderspec.CodeNoEntry,
+			"no order was created because the per-machine file in %s was encrypted for the machine's admission more than %d days ago",
 			r.Name, admissionCopyDays).WithSteps(remedy.Fix("a member with full access can re-encrypt it for the machine with", "release", "sync"))
 	}
-	return "", NoCopy, fault.New(fault.NotFound, orderspec.CodeNoEntry, "no order was created because no per-machine file in %s has been encrypted for the machine", r.Name).
+	return "", NoCopy, fault.New(fault.NotFound, orderspec.CodeNoEntry,
+		"no order was created because no per-machine file in %s has been encrypted for the machine", r.Name).
 		WithSteps(remedy.Fix("a member with full access can encrypt it with", "release", "sync"))
 }
 
@@ -105,5 +107,6 @@ func (r *Release) errNoEntry(s CopySearch, entries map[string]Entry) error {
 	if s.Set.Entries > r.Head() { // this command publishes the set, so a sync may find no version
 		step = remedy.Fix("add a file named after the machine to the --each directory, and publish again")
 	}
-	return fault.New(fault.NotFound, orderspec.CodeNoEntry, "no order was created because %s has no per-machine file named after the machine%s", r.Name, nearMiss).WithSteps(step)
+	return fault.New(fault.NotFound, orderspec.CodeNoEntry,
+		"no order was created because %s has no per-machine file named after the machine%s", r.Name, nearMiss).WithSteps(step)
 }

@@ -31,10 +31,14 @@ func TestChoiceOfCopy(t *testing.T) { // R53
 		"a job with a label's copy":      {unreadable: ErrNoTeamKey, stored: copies{"site=x": OwnCopy}, entry: "site=x", carries: OwnCopy},
 		"a job with an admission's copy": {unreadable: ErrNoTeamKey, stored: copies{"a": AdmissionCopy}, entry: "a", carries: AdmissionCopy},
 		"a job with an expired copy":     {unreadable: ErrNoTeamKey, stored: copies{"a": ExpiredCopy, "site=x": OwnCopy}, refusal: "24 days ago"},
-		"a job with two labels":          {unreadable: ErrNoTeamKey, stored: copies{"site=x": OwnCopy, "role=kiosk": OwnCopy}, refusal: "matches several per-machine files:"},
-		"a job with a former label":      {unreadable: ErrNoTeamKey, stored: copies{"site=y": OwnCopy}, refusal: "has been encrypted for the machine"},
-		"no new copy before the join":    {entries: "a", unjoined: withheld, refusal: "withheld"},
-		"but a stored copy":              {unjoined: withheld, stored: copies{"site=x": OwnCopy}, entry: "site=x", carries: OwnCopy},
+		"a job with two labels": {
+			unreadable: ErrNoTeamKey,
+			stored:     copies{"site=x": OwnCopy, "role=kiosk": OwnCopy},
+			refusal:    "matches several per-machine files:",
+		},
+		"a job with a former label":   {unreadable: ErrNoTeamKey, stored: copies{"site=y": OwnCopy}, refusal: "has been encrypted for the machine"},
+		"no new copy before the join": {entries: "a", unjoined: withheld, refusal: "withheld"},
+		"but a stored copy":           {unjoined: withheld, stored: copies{"site=x": OwnCopy}, entry: "site=x", carries: OwnCopy},
 	} {
 		t.Run(name, func(t *testing.T) {
 			entries := map[string]Entry{}

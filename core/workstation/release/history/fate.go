@@ -43,7 +43,8 @@ func (r *Release) FateOf(mark wire.ReleaseMark, v *Revision) string {
 	}
 	switch {
 	case slices.ContainsFunc(r.fallbacksOf(v), func(earlier *Revision) bool { return !IsGood(earlier) || r.CheckAfterGaps(earlier) != nil }):
-		return fmt.Sprintf("%s %s, and an earlier version is lost or undecided; a member with full access can see the next step with: fleet", what, StateWords(v.State))
+		return fmt.Sprintf("%s %s, and an earlier version is lost or undecided; a member with full access can see the next step with: fleet",
+			what, StateWords(v.State))
 	case v.Batch != nil && v.Batch.Counts.Succeeded > 0:
 		return fmt.Sprintf("%s %s, but some machines have it; to roll them back to %s: fleet release back %s", what, StateWords(v.State), fallback, r.Name)
 	}
@@ -112,6 +113,7 @@ func UndecidedError(v *Revision) *fault.Error {
 	if len(steps) > 0 {
 		publish = "or " + publish
 	}
-	return fault.New(fault.Refused, CodeUndecided, "%s needs a member's decision because %s; until then, its machines will not catch up with any version", v.Mark(), cause).
+	return fault.New(fault.Refused, CodeUndecided,
+		"%s needs a member's decision because %s; until then, its machines will not catch up with any version", v.Mark(), cause).
 		WithSteps(append(steps, remedy.Fix(publish))...)
 }

@@ -130,7 +130,8 @@ func (r *Release) CheckNotHeld(v *Revision) error {
 	}
 	for _, revision := range r.Revisions {
 		if r.OverridesEntries(revision, v) && cmp.Or(revision.Held, r.CheckEntries(revision)) != nil {
-			return HeldError(v, "some of its per-machine files were signed with a key of %s that has been removed or restricted", r.Rights.PersonOf(revision.Signer))
+			return HeldError(v, "some of its per-machine files were signed with a key of %s that has been removed or restricted",
+				r.Rights.PersonOf(revision.Signer))
 		}
 	}
 	return r.CheckEntries(v)
@@ -146,7 +147,8 @@ func (r *Release) setPromotion(v *Revision, opened Body) {
 		v.Selects = matches
 	}
 	if err != nil || base == nil || base.Content == nil || base.Mark() != v.Mark() {
-		v.Unreadable = fault.New(fault.Refused, CodeMissing, "the promoted version %s is lost or damaged", v.Mark()).WithSteps(remedy.Fix("publish a new version"))
+		v.Unreadable = fault.New(fault.Refused, CodeMissing, "the promoted version %s is lost or damaged", v.Mark()).
+			WithSteps(remedy.Fix("publish a new version"))
 		return
 	}
 	work := *base.Content

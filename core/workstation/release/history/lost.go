@@ -199,7 +199,8 @@ func (r *Release) GapError(g Gap) *fault.Error {
 			Destroying("that version's waiting orders"))
 	}
 	if r.hasUnknownKey(g.Number) {
-		return fault.New(fault.Refused, CodeMissing, "cannot verify release %s: a version was signed at %s with a key that this workstation does not recognize", r.Name, signed).
+		return fault.New(fault.Refused, CodeMissing,
+			"cannot verify release %s: a version was signed at %s with a key that this workstation does not recognize", r.Name, signed).
 			WithSteps(remedy.Fix(phrase.PullHint)).AddSteps(steps...)
 	}
 	return fault.New(fault.Refused, CodeMissing, "the depot is missing %s, which is known to %s", r.nameOf(g), g.KnownBy).

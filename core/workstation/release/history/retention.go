@@ -229,7 +229,8 @@ func (r *Release) CheckFiles(v *Revision) error {
 	lacksFiles := v.Files != 0 && len(slices.DeleteFunc(r.ObjectsOf(KindFiles, v.Files), Object.isPatch)) < len(v.Content.Files.MACs)
 	begun := r.Revision(v.Entries)
 	if lacksFiles || (begun != nil && len(r.ObjectsOf(KindEntries, v.Entries)) < begun.EntryParts) {
-		return fault.New(fault.NotFound, "files_gone", "the depot no longer has the files for %s", v.Mark()).WithSteps(remedy.Fix("publish them again with fleet run --release"))
+		return fault.New(fault.NotFound, "files_gone", "the depot no longer has the files for %s", v.Mark()).
+			WithSteps(remedy.Fix("publish them again with fleet run --release"))
 	}
 	return nil
 }

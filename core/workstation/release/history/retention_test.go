@@ -158,13 +158,14 @@ func TestVersionThatMayBeGoodKeepsFiles(t *testing.T) { // R53
 
 func TestWhichSetsStay(t *testing.T) { // R53
 	question := func(r *history.Release) []int64 { return slices.Sorted(maps.Keys(r.NeededSets(r.Revisions[1:2]))) }
-	ask(t, "v0 good role=kiosk entries;v1 good ring=beta each;v1 good role=kiosk entries;v2 good role=kiosk each;v3 good role=kiosk each;v4 failed role=kiosk each", question, map[string]row{
-		"those of each ring, and later ones": want("[2 3 5 6]"),
-		"a failed ring":                      want("[5 6]", state(2, history.Failed)),
-		"an old team":                        want("[5]", oldTeam),
-		"a removed release":                  want("[5]", removal(6)),
-		"an old version without entries":     want("[5 6]", withoutRings(2), edit(2, func(v *history.Revision) { v.Entries = 0 })),
-	})
+	ask(t, "v0 good role=kiosk entries;v1 good ring=beta each;v1 good role=kiosk entries;v2 good role=kiosk each;v3 good role=kiosk each;v4 failed role=kiosk each",
+		question, map[string]row{
+			"those of each ring, and later ones": want("[2 3 5 6]"),
+			"a failed ring":                      want("[5 6]", state(2, history.Failed)),
+			"an old team":                        want("[5]", oldTeam),
+			"a removed release":                  want("[5]", removal(6)),
+			"an old version without entries":     want("[5 6]", withoutRings(2), edit(2, func(v *history.Revision) { v.Entries = 0 })),
+		})
 }
 
 func TestWhenDocumentsGo(t *testing.T) { // R53
@@ -174,18 +175,21 @@ func TestWhenDocumentsGo(t *testing.T) { // R53
 		return fmt.Sprint(allowed, len(p.Documents), len(byJob.Documents), r.HasOldDocuments())
 	}
 	ask(t, "v1 good role=kiosk;v2 good role=kiosk"+strings.Repeat(";v3 good role=kiosk;v4 good role=kiosk", 25), question, map[string]row{
-		"the latest stay":                       want("true 40 52 true"),
-		"too few would go":                      want("true 45 45 false", func(r *history.Release) { r.Revisions = r.Revisions[:45] }),
-		"a set in use":                          want("true 41 52 true", edit(1, func(v *history.Revision) { v.Entries = 1 }), edit(2, func(v *history.Revision) { v.Entries = 1 })),
-		"one that an old version has inherited": want("true 42 52 true", edit(1, func(v *history.Revision) { v.Entries = 1 }), edit(2, func(v *history.Revision) { v.Entries = 1 }), withoutRings(2)),
-		"an accepted loss":                      want("true 41 52 true", edit(1, func(v *history.Revision) { v.Lost = []int64{9} })),
-		"the end of earlier versions":           want("true 41 52 true", edit(2, func(v *history.Revision) { v.Only = true })),
-		"the rollback of an installed version":  want("true 42 52 true", has(1), edit(2, func(v *history.Revision) { v.TakesBack = 1 })),
-		"an old team":                           want("true 2 2 false", oldTeam),
-		"a removed release":                     want("true 1 1 true", removal(52)),
-		"a gap":                                 want("false 0 0 false", gap(99)),
-		"a narrowed key has ended the rings":    want("false 0 0 true", edit(2, func(v *history.Revision) { v.Only = true }), signedBy(2, "demoted")),
-		"an undecided version has":              want("false 0 0 true", edit(2, func(v *history.Revision) { v.Only, v.Proved = true, true }), state(2, history.Undecided)),
+		"the latest stay":  want("true 40 52 true"),
+		"too few would go": want("true 45 45 false", func(r *history.Release) { r.Revisions = r.Revisions[:45] }),
+		"a set in use": want("true 41 52 true",
+			edit(1, func(v *history.Revision) { v.Entries = 1 }), edit(2, func(v *history.Revision) { v.Entries = 1 })),
+		"one that an old version has inherited": want("true 42 52 true", edit(1, func(v *history.Revision) { v.Entries = 1 }),
+			edit(2, func(v *history.Revision) { v.Entries = 1 }), withoutRings(2)),
+		"an accepted loss":                     want("true 41 52 true", edit(1, func(v *history.Revision) { v.Lost = []int64{9} })),
+		"the end of earlier versions":          want("true 41 52 true", edit(2, func(v *history.Revision) { v.Only = true })),
+		"the rollback of an installed version": want("true 42 52 true", has(1), edit(2, func(v *history.Revision) { v.TakesBack = 1 })),
+		"an old team":                          want("true 2 2 false", oldTeam),
+		"a removed release":                    want("true 1 1 true", removal(52)),
+		"a gap":                                want("false 0 0 false", gap(99)),
+		"a narrowed key has ended the rings":   want("false 0 0 true", edit(2, func(v *history.Revision) { v.Only = true }), signedBy(2, "demoted")),
+		"an undecided version has": want("false 0 0 true",
+			edit(2, func(v *history.Revision) { v.Only, v.Proved = true, true }), state(2, history.Undecided)),
 	})
 }
 
@@ -218,12 +222,13 @@ func TestWhichObjectsJobRemoves(t *testing.T) { // R53
 		return own
 	}
 	ask(t, "v1 good role=kiosk;v2 good role=kiosk", question, map[string]row{
-		"a member's files":                 want("[false]", stores(history.KindFiles, 1, "")),
-		"its own":                          want("[true]", stores(history.KindFiles, 1, ""), signedBy(1, "job")),
-		"those of a rollback, and a patch": want("[]", stores(history.KindFiles, 1, ""), stores(history.KindFiles, 2, ""), edit(2, func(v *history.Revision) { v.Files = 1 })),
-		"an abandoned upload":              want("[false]", stores(history.KindFiles, 9, ""), ignores(history.KindVerdict, 9), ignores(history.KindVersion, 8)),
-		"one of an unknown key":            want("[]", stores(history.KindFiles, 9, ""), ignores(history.KindVersion, 9)),
-		"an unread version, and an index":  want("[]", stores(history.KindVersion, 9, ""), stores(history.KindIndex, 1, "")),
-		"the indexes before a removal":     want("[false]", stores(history.KindIndex, 1, ""), stores(history.KindIndex, 9, ""), removal(2)),
+		"a member's files": want("[false]", stores(history.KindFiles, 1, "")),
+		"its own":          want("[true]", stores(history.KindFiles, 1, ""), signedBy(1, "job")),
+		"those of a rollback, and a patch": want("[]", stores(history.KindFiles, 1, ""),
+			stores(history.KindFiles, 2, ""), edit(2, func(v *history.Revision) { v.Files = 1 })),
+		"an abandoned upload":             want("[false]", stores(history.KindFiles, 9, ""), ignores(history.KindVerdict, 9), ignores(history.KindVersion, 8)),
+		"one of an unknown key":           want("[]", stores(history.KindFiles, 9, ""), ignores(history.KindVersion, 9)),
+		"an unread version, and an index": want("[]", stores(history.KindVersion, 9, ""), stores(history.KindIndex, 1, "")),
+		"the indexes before a removal":    want("[false]", stores(history.KindIndex, 1, ""), stores(history.KindIndex, 9, ""), removal(2)),
 	})
 }

@@ -27,7 +27,8 @@ func TestMemberSignsOnlyWhatPublisherCouldSignToday(t *testing.T) { // R53
 	} {
 		r := historytest.Plain("v1 good " + signer)
 		err := r.CheckNotHeld(r.Latest())
-		if r.TrustOf(signer) != want.trust || (historytest.CodeOf(err) == history.CodeHeld) != want.held || r.Rights.MayAddEntries(signer, r.Name) != want.addsEntries {
+		if r.TrustOf(signer) != want.trust || (historytest.CodeOf(err) == history.CodeHeld) != want.held ||
+			r.Rights.MayAddEntries(signer, r.Name) != want.addsEntries {
 			t.Errorf("%s has the trust %d, and its version gives: %v", signer, r.TrustOf(signer), err)
 		}
 	}
@@ -89,9 +90,16 @@ func TestJobWritesNothingThatNeedsMember(t *testing.T) { // R53
 
 func TestNewTextOfScriptHoldsNoVersion(t *testing.T) { // R53
 	allowing := func(name, text string) []teamlist.Key {
-		return []teamlist.Key{historytest.LimitedKey("job", wire.SignerLimits{Releases: []string{"till"}, Scripts: []wire.AllowedScript{{Name: name, SHA256: wire.ScriptDigest([]byte(text))}}})}
+		return []teamlist.Key{historytest.LimitedKey("job", wire.SignerLimits{
+			Releases: []string{"till"},
+			Scripts:  []wire.AllowedScript{{Name: name, SHA256: wire.ScriptDigest([]byte(text))}},
+		})}
 	}
-	for _, c := range []struct{ allowedNow, published, code string }{{"deploy.sh", "old", ""}, {"deploy.sh", "never allowed", history.CodeHeld}, {"other.sh", "old", history.CodeHeld}} {
+	for _, c := range []struct{ allowedNow, published, code string }{
+		{"deploy.sh", "old", ""},
+		{"deploy.sh", "never allowed", history.CodeHeld},
+		{"other.sh", "old", history.CodeHeld},
+	} {
 		r := historytest.Plain("v1 good job")
 		r.Rights = history.NewRights(allowing(c.allowedNow, "new"), nil, allowing("deploy.sh", "old"), historytest.Now)
 		r.SetBody(r.Latest(), history.Body{Work: orderspec.Work{Argv: []wire.Exact{"deploy.sh"}, Script: []byte(c.published)}})
@@ -111,7 +119,11 @@ func TestNarrowedKeyWasBothFullAndLimited(t *testing.T) { // R53
 
 func TestChangeThatNeedsMemberIsHeldAfterDemotion(t *testing.T) { // R53
 	for name, fields := range map[string]history.MemberFields{
-		"another author": {Author: "job"}, "a kept version": {Reach: "job"}, "--only": {Only: true}, "a promotion": {Promotes: 1}, "new entries": {NewEntries: true},
+		"another author": {Author: "job"},
+		"a kept version": {Reach: "job"},
+		"--only":         {Only: true},
+		"a promotion":    {Promotes: 1},
+		"new entries":    {NewEntries: true},
 	} {
 		for signer, want := range map[string]string{"member": "", "demoted": history.CodeHeld} {
 			r := historytest.Plain("v1 good " + signer)
@@ -153,7 +165,8 @@ func TestFilesOfJobStayGuarded(t *testing.T) { // R53
 }
 
 func TestReplacedEntriesOfFormerKeyHoldVersionsThatUseThem(t *testing.T) { // R53
-	r := historytest.WithRings("v1 good role=kiosk", "v2 good role=kiosk each", "v2 good ring=beta entries", "v3 good role=kiosk each", "v4 good ring=beta each", "v4 good ring=beta entries")
+	r := historytest.WithRings("v1 good role=kiosk", "v2 good role=kiosk each", "v2 good ring=beta entries",
+		"v3 good role=kiosk each", "v4 good ring=beta each", "v4 good ring=beta entries")
 	historytest.EntriesFrom(r, "member", map[int64]string{3: "gone", 5: "gone"})
 	for version, want := range map[string]string{"v1": "", "v2": history.CodeHeld, "v3": "", "v4": history.CodeHeld} {
 		if got := historytest.CodeOf(r.CheckNotHeld(r.LastNamed(version))); got != want {

@@ -69,7 +69,11 @@ func TestPilotsEntriesStayInTheirRing(t *testing.T) { // R53
 func TestKeptVersionStaysOnMachinesOfItsAuthor(t *testing.T) { // R53
 	r := historytest.WithRings("v4 good role=kiosk", "v5 good role=kiosk")
 	r.Latest().Reach = "job"
-	historytest.WithKey(r, historytest.LimitedKey("job", wire.SignerLimits{Commands: [][]string{{"deploy"}}, Releases: []string{"till"}, On: []string{wire.MachineTag("another")}}))
+	historytest.WithKey(r, historytest.LimitedKey("job", wire.SignerLimits{
+		Commands: [][]string{{"deploy"}},
+		Releases: []string{"till"},
+		On:       []string{wire.MachineTag("another")},
+	}))
 	r.Latest().Signer = "member"
 	r.SetBody(r.Latest(), *r.Latest().Content)
 	if got := r.Candidates().Assign(r.Machines[0]).Target; got.Version != "v4" {
@@ -82,7 +86,8 @@ func TestKeptVersionStaysOnMachinesOfItsAuthor(t *testing.T) { // R53
 }
 
 func TestEntriesOfRingOutlastTheirVersion(t *testing.T) { // R53
-	r := historytest.WithRings("v3 good role=kiosk each", "v4 good role=kiosk each", "v4 good site=north entries", "v5 good ring=beta each", "v6 good role=kiosk")
+	r := historytest.WithRings("v3 good role=kiosk each", "v4 good role=kiosk each", "v4 good site=north entries",
+		"v5 good ring=beta each", "v6 good role=kiosk")
 	r.Latest().Entries = 4
 	if got := slices.Sorted(maps.Keys(r.NeededSets(r.Revisions[:1]))); !slices.Equal(got, []int64{2, 3, 4}) {
 		t.Errorf("the sets %v stay", got)

@@ -52,7 +52,10 @@ func planeHas(state string, round int, codes ...int) func(*trial) {
 // records adds a verdict. The job's verdict has signed results with these exit codes.
 func records(signer, state string, round int, codes ...int) func(*trial) {
 	return func(tr *trial) {
-		tr.r.AddVerdict(history.SignedDoc[history.VerdictDoc]{Doc: history.VerdictDoc{Header: tr.v.Header, State: state, Round: round, Results: historytest.Exits(codes...)}, Signer: signer})
+		tr.r.AddVerdict(history.SignedDoc[history.VerdictDoc]{
+			Doc:    history.VerdictDoc{Header: tr.v.Header, State: state, Round: round, Results: historytest.Exits(codes...)},
+			Signer: signer,
+		})
 		if signer == "job" {
 			tr.found.Claimed = historytest.Exits(codes...)
 		}
@@ -131,7 +134,11 @@ func TestStateOfVersion(t *testing.T) { // R53
 
 		{"a demoted member has cancelled it", given{records("demoted", history.Cancelled, 0), planeHas(done, 0, 0, 0)}, history.Undecided},
 		{"a retry follows that cancellation", given{records("demoted", history.Cancelled, 0), planeHas(done, 1, 0, 0)}, history.Good},
-		{"a job's proof outlasts a former member's record", given{records("gone", history.Good, 0), records("job", history.Good, 0, 0, 0), planeHas(done, 0, 0)}, history.Good},
+		{"a job's proof outlasts a former member's record", given{
+			records("gone", history.Good, 0),
+			records("job", history.Good, 0, 0, 0),
+			planeHas(done, 0, 0),
+		}, history.Good},
 		{"a demoted member agrees with the results", given{records("demoted", history.Good, 0), planeHas(done, 0, 0, 0)}, history.Good},
 
 		{"a record outlasts the canaries", given{recordedGood, planeHas(done, 0, 0, 0), unsigned}, history.Good},
@@ -232,7 +239,11 @@ func TestWhoRecordsVerdict(t *testing.T) { // R53
 
 func TestPromotionEndsWithItsVersion(t *testing.T) { // R53
 	for _, c := range []struct{ version, promotion, want string }{
-		{history.Good, history.Unproven, history.Unproven}, {history.Failed, history.Good, history.Failed}, {history.Undecided, history.Good, history.Undecided}, {history.Undecided, history.Failed, history.Failed}, {history.Undecided, history.Cancelled, history.Cancelled},
+		{history.Good, history.Unproven, history.Unproven},
+		{history.Failed, history.Good, history.Failed},
+		{history.Undecided, history.Good, history.Undecided},
+		{history.Undecided, history.Failed, history.Failed},
+		{history.Undecided, history.Cancelled, history.Cancelled},
 	} {
 		r := historytest.WithRings("v1 "+c.version+" ring=beta", "v1 "+c.promotion+" role=kiosk promotion")
 		if got := r.Latest().State; got != c.want {

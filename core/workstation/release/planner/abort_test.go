@@ -17,11 +17,13 @@ func TestWhichMachineIsRolledBack(t *testing.T) { // R53
 		change func(*history.Release, *wire.OrderRecord)
 		want   bool
 	}{
-		"its order waits":               {1, "3 waiting", nil, false},
-		"its order was cancelled":       {1, "3 cancelled", nil, false},
-		"it never had an order":         {1, "", nil, false},
-		"it has claimed its order":      {1, "3 claimed", claimed, true},
-		"it has signed a result":        {1, "", func(r *history.Release, _ *wire.OrderRecord) { r.Latest().Signed = history.Results{{Machine: "kiosk"}} }, true},
+		"its order waits":          {1, "3 waiting", nil, false},
+		"its order was cancelled":  {1, "3 cancelled", nil, false},
+		"it never had an order":    {1, "", nil, false},
+		"it has claimed its order": {1, "3 claimed", claimed, true},
+		"it has signed a result": {1, "", func(r *history.Release, _ *wire.OrderRecord) {
+			r.Latest().Signed = history.Results{{Machine: "kiosk"}}
+		}, true},
 		"it has the bad version":        {3, "", nil, true},
 		"a restore hides what it did":   {1, "3 cancelled", func(_ *history.Release, o *wire.OrderRecord) { o.Code = wire.OrderPlaneRestored }, true},
 		"a retry hides what it did":     {1, "3 waiting", func(_ *history.Release, o *wire.OrderRecord) { o.ID += ".r1" }, true},

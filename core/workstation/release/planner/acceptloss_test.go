@@ -19,7 +19,8 @@ func TestMachineKeepsLostVersion(t *testing.T) { // R53
 			v.Number = 30
 		}
 		plan, err := New(r, Request{Failed: true}).Sync()
-		if err != nil || len(plan.Deliveries) != 1 || strings.Contains(historytest.NamesOf(plan.Deliveries[0].Machines), "pilot") || len(New(r, Request{}).Affected()) > 0 {
+		if err != nil || len(plan.Deliveries) != 1 ||
+			strings.Contains(historytest.NamesOf(plan.Deliveries[0].Machines), "pilot") || len(New(r, Request{}).Affected()) > 0 {
 			t.Errorf("%s: the plan is %+v, %v", revisions, plan, err)
 		}
 		for _, m := range plan.Concerned {
@@ -161,7 +162,8 @@ func TestMachineWithLostVersion(t *testing.T) { // R53
 		"stays beside another ring":   {"publish v1 a; install; set 1 lost; publish v2 b; ls a", "ahead, target none, keeps a version that the depot has lost"},
 		"leaves with --only":          {"publish v1 a; install; set 1 lost; publish v2 b --only; install; sync", "a leaves"},
 		"catches up with a later one": {"publish v1 a; install; set 1 lost; publish v2; install b; expired a; sync", "a v2"},
-		"fails a later one":           {"publish v1; install; publish v2 a; install; set 2 lost; publish v3 a; fail; ls a", "failed, target v1, v3 ended with exit code 1"},
+		"fails a later one": {"publish v1; install; publish v2 a; install; set 2 lost; publish v3 a; fail; ls a",
+			"failed, target v1, v3 ended with exit code 1"},
 	}.check(t, "")
 }
 

@@ -78,7 +78,8 @@ func describeClash(v *history.Revision, c *history.Clash) string {
 	if c.Excludes() {
 		verb = "excludes"
 	}
-	return fmt.Sprintf("%s %s %s, but that machine became %s and another took its name, so neither gains or loses the release", v.Mark(), verb, c.Name, c.Device)
+	return fmt.Sprintf("%s %s %s, but that machine became %s and another took its name, so neither gains or loses the release",
+		v.Mark(), verb, c.Name, c.Device)
 }
 
 // settlingSteps returns the commands that settle an ambiguity in either direction, as far as they would work.
@@ -94,7 +95,8 @@ func settlingSteps(r *history.Release, a Ambiguity) (steps []remedy.Step) {
 		}
 	}
 	if len(steps) < 2 {
-		steps = append(steps, remedy.Fix(fmt.Sprintf("to choose again, publish a new version of %s to all its machines, naming or excluding %s", r.Name, c.Name)))
+		steps = append(steps,
+			remedy.Fix(fmt.Sprintf("to choose again, publish a new version of %s to all its machines, naming or excluding %s", r.Name, c.Name)))
 	}
 	return steps
 }

@@ -163,7 +163,8 @@ func narrowBack(r *history.Release, typed history.Selection) (from *history.Revi
 			continue
 		}
 		if from != nil && from.Mark() != leaves.Mark() && !from.Restores(leaves) {
-			return nil, typed, fault.Usagef("the machines are at different versions: %s is at %s, and %s is at %s", machines[0].DisplayName(), from.Version, m.DisplayName(), leaves.Version).
+			return nil, typed, fault.Usagef("the machines are at different versions: %s is at %s, and %s is at %s",
+				machines[0].DisplayName(), from.Version, m.DisplayName(), leaves.Version).
 				WithSteps(remedy.Look("select machines that have the same version; to see them", "release", "ls", r.Name))
 		}
 		if from != nil && history.IsGood(from) && from.Mark() == leaves.Mark() {
@@ -211,7 +212,9 @@ func versionBefore(r *history.Release, from *history.Revision, machines []*histo
 		isSameVersion := inForce && v.Version == from.Version
 		return !isEarlierGood || !concerns(v) || takenBack || isSameVersion
 	})
-	if isHeld := func(v *history.Revision) bool { return v.Held != nil }; isHeld(from) { // its author's earlier versions are probably held too, so prefer others
+	if isHeld := func(v *history.Revision) bool {
+		return v.Held != nil
+	}; isHeld(from) { // its author's earlier versions are probably held too, so prefer others
 		if trusted := slices.DeleteFunc(slices.Clone(earlier), isHeld); len(trusted) > 0 {
 			earlier = trusted
 		}
@@ -226,7 +229,8 @@ func versionBefore(r *history.Release, from *history.Revision, machines []*histo
 		return nil, fault.Usagef("the machines in %s had different previous versions", from.Mark()).
 			WithSteps(remedy.Fix("roll back one ring at a time", "release", "back", r.Name, "-l", "SELECTOR").WithPlaceholder())
 	case v == nil:
-		return nil, fault.New(fault.NotFound, wire.CodeNotFound, "%s has no good version before %s", r.Name, from.Version).WithSteps(remedy.Fix("publish a new version"))
+		return nil, fault.New(fault.NotFound, wire.CodeNotFound, "%s has no good version before %s", r.Name, from.Version).
+			WithSteps(remedy.Fix("publish a new version"))
 	case len(r.Gaps) > 0 && r.Gaps[0].Number > v.Number:
 		return nil, r.GapError(r.Gaps[0])
 	case v.State == history.Undecided:

@@ -112,7 +112,8 @@ func TestRollbackHintOfLatestVersion(t *testing.T) { // R53
 		"an old plane":      {"old-plane", "[till]"},
 		"a trial":           {"publish v3", "[]"},
 		"a damaged version": {"set 2 damaged", "[]"},
-		"two selections":    {"label d role- site-; label a site=y; label b site=z; publish v3 site=y; install; promote v3 site=z; install", "[till --all --except c]"},
+		"two selections": {"label d role- site-; label a site=y; label b site=z; publish v3 site=y; install; promote v3 site=z; install",
+			"[till --all --except c]"},
 	})
 }
 

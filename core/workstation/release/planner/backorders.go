@@ -49,7 +49,8 @@ func (rollback Rollback) LimitedTo(r *history.Release, machines []*history.Machi
 	sparesSome := len(machines) < len(r.MachinesOf(rollback.For))
 	if sparesSome && len(machines) <= wire.MaxAboutNames {
 		rollback.For = rollback.For.LimitedTo(machines)
-		if own, err := versionBefore(r, rollback.From, machines); err == nil && !rollback.Exact { // without the spared machines, the previous version may be a different one
+		if own, err := versionBefore(r, rollback.From, machines); err == nil &&
+			!rollback.Exact { // without the spared machines, the previous version may be a different one
 			rollback.To = own
 		}
 	}

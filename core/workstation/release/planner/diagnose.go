@@ -66,7 +66,8 @@ func missesCopy(r *history.Release, m MachineState) bool {
 }
 
 func errFrozenEmpty(r *history.Release, m *history.Machine) *fault.Error {
-	return fault.New(fault.Refused, "frozen", "%s is %s, and %s has no good version that it can install while frozen", m.DisplayName(), FrozenEffect(m, r.Name).Reason, r.Name).
+	return fault.New(fault.Refused, "frozen", "%s is %s, and %s has no good version that it can install while frozen",
+		m.DisplayName(), FrozenEffect(m, r.Name).Reason, r.Name).
 		WithSteps(
 			remedy.Fix("publish a version with fleet run --release and specify the machine by name"),
 			remedy.Fix("or unfreeze it", "label", m.DisplayName(), releasestate.FreezeLabel+"-"),

@@ -28,7 +28,12 @@ func TestBasesOfPatches(t *testing.T) { // R53
 func TestPlanNamesWholeDownloads(t *testing.T) {
 	machines := append(holdingsOf("abcA-"), Holding{Machine: "new"})
 	notes := WholeDownloadNotes(MinPatched, []string{"a"}, machines)
-	ends := []string{"no earlier version is installed: new", "too old for patches: a", "no patch from the installed version: b,c", "files of the installed version: -"}
+	ends := []string{
+		"no earlier version is installed: new",
+		"too old for patches: a",
+		"no patch from the installed version: b,c",
+		"files of the installed version: -",
+	}
 	if len(notes) != len(ends) || !strings.HasPrefix(notes[2], "2 machines download the whole version (65.5 kB") {
 		t.Fatalf("got %q", notes)
 	}

@@ -73,7 +73,8 @@ func (p *Preview) AddEntryChanges(r *history.Release, sets Sets, d *Delivery) {
 	if checkReadable(all) != nil {
 		last := history.Find(r.Revisions, func(other *history.Revision) bool { return other.Entries == other.Number && other.CopiedFrom == 0 })
 		if hasOwnEach && last != nil && last.NewEntries {
-			p.AddDoubt(fmt.Sprintf("%s replaced per-machine files in %s, and a job cannot verify that --each contains the new ones", r.Rights.PersonOf(last.Signer), r.Name))
+			p.AddDoubt(fmt.Sprintf("%s replaced per-machine files in %s, and a job cannot verify that --each contains the new ones",
+				r.Rights.PersonOf(last.Signer), r.Name))
 		}
 		return
 	}

@@ -61,7 +61,8 @@ func (s entrySearch) use(source *history.Revision) setUse {
 		return skipSet
 	case m != nil && !r.Rights.Reaches(source.EntriesBy, m.AudienceKey): // a key with --on must not bring files to other machines
 		return skipOutOfReach
-	case isOver && source.NewEntries && source.CopiedFrom == 0 && source.Content != nil: // this set replaced a secret that may have leaked, so the older sets are not safe
+	case isOver && source.NewEntries && source.CopiedFrom == 0 &&
+		source.Content != nil: // this set replaced a secret that may have leaked, so the older sets are not safe
 		return endSearch
 	case isOver:
 		return skipSet
@@ -114,7 +115,8 @@ func FindEntry(r *history.Release, v *history.Revision, name string, m *history.
 		switch s.use(source) {
 		case skipSet:
 		case skipOutOfReach:
-			missing = fault.New(fault.NotFound, orderspec.CodeNoEntry, "no order was created because the per-machine files in %s were signed by a key that has no access to the machine", r.Name).
+			missing = fault.New(fault.NotFound, orderspec.CodeNoEntry,
+				"no order was created because the per-machine files in %s were signed by a key that has no access to the machine", r.Name).
 				WithSteps(againWithEach("to give it a per-machine file", r, name))
 		case supersedeSet:
 			number = max(number, source.Entries)
@@ -190,7 +192,8 @@ func CheckEntryNumber(r *history.Release, m *history.Machine, number int64) erro
 	if m == nil || number >= entryOn(r, m) {
 		return nil
 	}
-	return fault.New(fault.Refused, wire.OrderEntryOlder, "no order was created: the depot's per-machine file for %s may be older than the machine's copy", r.Name).
+	return fault.New(fault.Refused, wire.OrderEntryOlder,
+		"no order was created: the depot's per-machine file for %s may be older than the machine's copy", r.Name).
 		WithSteps(againWithEach("to send the file again", r, m.DisplayName()), remedy.Fix("or publish a new version with --each"))
 }
 

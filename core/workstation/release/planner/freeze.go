@@ -157,7 +157,8 @@ func FrozenEffect(m *history.Machine, release string) Effect {
 
 // errAllFrozen returns the error for publishing a version whose machines are all frozen.
 func errAllFrozen(v *history.Revision, machines []*history.Machine) error {
-	return fault.New(fault.Refused, "frozen", "%s was not published because all its machines are frozen: %s", v.Mark(), phrase.Names(history.NamesOf(machines))).
+	return fault.New(fault.Refused, "frozen", "%s was not published because all its machines are frozen: %s",
+		v.Mark(), phrase.Names(history.NamesOf(machines))).
 		WithSteps(
 			remedy.Fix("to override the freeze once, specify the machines by name"),
 			remedy.Fix("to unfreeze", slices.Concat([]string{"label"}, nameset.Fold(history.NamesOf(machines)), []string{releasestate.FreezeLabel + "-"})...),

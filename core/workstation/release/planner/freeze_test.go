@@ -19,12 +19,14 @@ func TestFreezeHolds(t *testing.T) { // R53
 		"a hotfix":                         {"publish fix a", "warning: till=fix overrides the freeze on a; a fix"},
 		"it outlasts a sync":               {"publish fix a; sync", ""},
 		"also without a basis":             {"publish fix a; no-basis; sync", ""},
-		"and an interrupted sync":          {"publish fix a; label a fleet.window=sun; sync --cut; sync", "warning: till=fix overrides the freeze on a; a fix sun"},
-		"which needs attention":            {"publish fix a; label a fleet.window=sun; sync --cut; ls", "a: sync"},
-		"a good hotfix":                    {"publish fix a b; install b; cancelled a --code=outdated; sync", "warning: till=fix overrides the freeze on a; a fix"},
-		"a failed hotfix":                  {"publish fix a b; fail b; cancelled a --code=outdated; sync", ""},
-		"a forgotten hotfix":               {"publish fix a; set 2 forgotten; cancelled a --code=outdated; sync", ""},
-		"a rollback skips the machine":     {"publish v2; install; back", "b v1; c v1"},
+		"and an interrupted sync": {"publish fix a; label a fleet.window=sun; sync --cut; sync",
+			"warning: till=fix overrides the freeze on a; a fix sun"},
+		"which needs attention": {"publish fix a; label a fleet.window=sun; sync --cut; ls", "a: sync"},
+		"a good hotfix": {"publish fix a b; install b; cancelled a --code=outdated; sync",
+			"warning: till=fix overrides the freeze on a; a fix"},
+		"a failed hotfix":              {"publish fix a b; fail b; cancelled a --code=outdated; sync", ""},
+		"a forgotten hotfix":           {"publish fix a; set 2 forgotten; cancelled a --code=outdated; sync", ""},
+		"a rollback skips the machine": {"publish v2; install; back", "b v1; c v1"},
 	}.check(t, "publish v1; install; label a fleet.freeze=all; ")
 }
 
@@ -147,12 +149,13 @@ func TestBasisOfOrder(t *testing.T) { // R53
 
 func TestFreezeAndWindowSpareRepairs(t *testing.T) { // R53
 	stories{
-		"a new window":                         {"again a; label a fleet.window=sun; sync", ""},
-		"a freeze at a version on trial":       {"publish v2 a; install; set 2 unproven; again a; label a fleet.freeze=all; sync", ""},
-		"a later version hides no hotfix":      {"label a fleet.freeze=all; publish fix a; publish v3; ls a", "behind, target v1, fix waiting"},
-		"a hotfix after the freeze":            {"label a fleet.freeze=all; publish fix a; cancelled --code=outdated; label a fleet.freeze-; sync", "a fix"},
-		"a damaged hotfix":                     {"label a fleet.freeze=all; publish fix a; cancelled --code=outdated; set 2 damaged; sync a", ""},
-		"another machine's hotfix":             {"label a fleet.freeze=all; publish fix a b*; no-basis; label b fleet.freeze=all; sync", "b loses fix (frozen)"},
+		"a new window":                    {"again a; label a fleet.window=sun; sync", ""},
+		"a freeze at a version on trial":  {"publish v2 a; install; set 2 unproven; again a; label a fleet.freeze=all; sync", ""},
+		"a later version hides no hotfix": {"label a fleet.freeze=all; publish fix a; publish v3; ls a", "behind, target v1, fix waiting"},
+		"a hotfix after the freeze":       {"label a fleet.freeze=all; publish fix a; cancelled --code=outdated; label a fleet.freeze-; sync", "a fix"},
+		"a damaged hotfix":                {"label a fleet.freeze=all; publish fix a; cancelled --code=outdated; set 2 damaged; sync a", ""},
+		"another machine's hotfix": {"label a fleet.freeze=all; publish fix a b*; no-basis; label b fleet.freeze=all; sync",
+			"b loses fix (frozen)"},
 		"a frozen machine at an ended version": {"label a fleet.freeze=all; publish v2 --only; install; ls a", "frozen, target v2, -"},
 		"a replacement lacks only its order":   {"label d fleet.freeze=all fleet.frozen.till=v1; ls", "d: sync"},
 		"a repair takes --window":              {"again a --window=sat", "a v1 sat"},

@@ -45,7 +45,8 @@ func CheckNotAllLost(r *history.Release) error {
 	if r.Exists() || len(keepers) == 0 {
 		return nil
 	}
-	return fault.New(fault.Refused, history.CodeMissing, "the depot has lost all versions of %s, which is still installed on %s", r.Name, phrase.Names(history.NamesOf(keepers))).
+	return fault.New(fault.Refused, history.CodeMissing,
+		"the depot has lost all versions of %s, which is still installed on %s", r.Name, phrase.Names(history.NamesOf(keepers))).
 		WithSteps(
 			remedy.Fix("publish a version of "+r.Name+" again, with --each if it had per-machine files"),
 			remedy.Remove("if you no longer need it", "release", "rm", r.Name).
@@ -76,7 +77,8 @@ func checkEachNotLost(r *history.Release, v *history.Revision, machines []*histo
 	if len(needing) == 0 {
 		return nil
 	}
-	return fault.New(fault.Refused, history.CodeMissing, "the depot has lost the per-machine files that %s uses on %s", r.Name, phrase.Names(history.NamesOf(needing))).
+	return fault.New(fault.Refused, history.CodeMissing,
+		"the depot has lost the per-machine files that %s uses on %s", r.Name, phrase.Names(history.NamesOf(needing))).
 		WithSteps(remedy.Fix("publish this version with --each and the directory that contains them"))
 }
 
@@ -195,7 +197,8 @@ func checkLatestNotLost(r *history.Release, rollback Rollback) error {
 		if back := hintBackFromLost(r, same...); back != nil {
 			first = back.Step("to")
 		}
-		return fault.Usagef("%s has version %s, which is missing from the depot; specify which machines to roll back", m.DisplayName(), phrase.Clean(has.String())).
+		return fault.Usagef("%s has version %s, which is missing from the depot; specify which machines to roll back",
+			m.DisplayName(), phrase.Clean(has.String())).
 			WithSteps(first, rollbackStep(r, rollback.From))
 	}
 	return nil
@@ -206,7 +209,8 @@ func checkLatestNotLost(r *history.Release, rollback Rollback) error {
 func checkNoKeeper(r *history.Release, machines []*history.Machine) error {
 	for _, m := range keepersOfLost(r) {
 		if slices.Contains(machines, m) {
-			return fault.New(fault.Refused, history.CodeMissing, "version %s is missing from the depot, and no other version targets %s", phrase.Clean(m.Installed(r.Name).String()), m.DisplayName()).
+			return fault.New(fault.Refused, history.CodeMissing, "version %s is missing from the depot, and no other version targets %s",
+				phrase.Clean(m.Installed(r.Name).String()), m.DisplayName()).
 				WithSteps(remedy.Fix("publish a version for that machine with fleet run --release"))
 		}
 	}

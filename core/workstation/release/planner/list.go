@@ -299,7 +299,15 @@ func rollbackArgs(r *history.Release, machine string) []string {
 }
 
 func (s MachineState) describe() MachineSummary {
-	sum := MachineSummary{ID: s.ID, Name: s.DisplayName(), Presence: s.Report.Presence, State: s.ShownState(), Version: s.Has.Version, OnItsWay: releasestate.IsOpen(s.Order), Why: s.why()}
+	sum := MachineSummary{
+		ID:       s.ID,
+		Name:     s.DisplayName(),
+		Presence: s.Report.Presence,
+		State:    s.ShownState(),
+		Version:  s.Has.Version,
+		OnItsWay: releasestate.IsOpen(s.Order),
+		Why:      s.why(),
+	}
 	sum.Lost = s.Lost
 	sum.FailsCheck = s.failsCheck()
 	next := s.Order
@@ -324,7 +332,13 @@ func describeVersion(r *history.Release, v *history.Revision) *VersionSummary {
 	if v == nil {
 		return nil
 	}
-	sum := &VersionSummary{Version: v.Version, Number: v.Mark().Number, SignedAt: wire.Time{Time: v.Mark().Time()}, SignedBy: r.Rights.PersonOf(v.Signer), State: v.State}
+	sum := &VersionSummary{
+		Version:  v.Version,
+		Number:   v.Mark().Number,
+		SignedAt: wire.Time{Time: v.Mark().Time()},
+		SignedBy: r.Rights.PersonOf(v.Signer),
+		State:    v.State,
+	}
 	sum.Promoted = v.Promotes != 0
 	if v.Content != nil {
 		sum.For = new(v.Selection())

@@ -66,7 +66,8 @@ func ChoosePromotion(r *history.Release, version string, typed *history.Selectio
 	case len(own) > 0:
 		p.For = history.AnyOf(own)
 	default:
-		return p, fault.New(fault.Refused, wire.OrderReplaced, "every machine already has a target version newer than %s", v.Mark()).WithSteps(remedy.Look("", "release", "ls", r.Name))
+		return p, fault.New(fault.Refused, wire.OrderReplaced, "every machine already has a target version newer than %s", v.Mark()).
+			WithSteps(remedy.Look("", "release", "ls", r.Name))
 	}
 	settlesName := typed != nil && isAmbiguous(r, v)
 	p.Done = p.For.IsCoveredBy(own) && !settlesName
@@ -133,10 +134,12 @@ func judgePilots(r *history.Release, v *history.Revision) (warnings []string, _ 
 	}
 	tryByName := "publish the same version to one machine by name with fleet run --release; promote it once that machine is healthy"
 	if len(failing) == 0 {
-		return nil, fault.New(fault.Refused, "version_not_good", "cannot promote %s because its health check was failing on the last machine that had it", v.Mark()).
+		return nil, fault.New(fault.Refused, "version_not_good",
+			"cannot promote %s because its health check was failing on the last machine that had it", v.Mark()).
 			WithSteps(remedy.Fix("if the version was not the cause, " + tryByName))
 	}
-	return nil, fault.New(fault.Refused, "version_not_good", "cannot promote %s because its health check is failing on every machine that has it: %s", v.Mark(), phrase.Names(failing)).
+	return nil, fault.New(fault.Refused, "version_not_good",
+		"cannot promote %s because its health check is failing on every machine that has it: %s", v.Mark(), phrase.Names(failing)).
 		WithSteps(
 			remedy.Look("to see what to do", "overview"),
 			remedy.Fix("if the version is not the cause, fix the machine, or "+tryByName),
@@ -149,7 +152,8 @@ func checkNotOvertaken(r *history.Release, v *history.Revision, machines []*hist
 	all := r.Candidates()
 	for _, m := range machines {
 		if target := all.Assign(m).Target; target != nil && target.Mark().Number > v.Number && !v.Selects(m) {
-			return fault.New(fault.Refused, wire.OrderReplaced, "no machine would get version %s: a newer version, %s, targets %s", v.Mark(), target.Version, m.DisplayName()).
+			return fault.New(fault.Refused, wire.OrderReplaced,
+				"no machine would get version %s: a newer version, %s, targets %s", v.Mark(), target.Version, m.DisplayName()).
 				WithSteps(remedy.Fix("publish " + v.Version + " again for these machines with fleet run --release; fleet release get downloads its files"))
 		}
 	}

@@ -38,9 +38,11 @@ func AddDropped(r *history.Release, plan *Preview, draft Publication) {
 	for _, m := range dropped {
 		plan.Add(m, Outcome{Effect: Effect{Action: Leaves, Reason: "once " + draft.Version + " is good"}, Outside: true})
 	}
-	plan.Warnings = append(plan.Warnings, fmt.Sprintf("once %s is good, these machines will leave %s: %s", draft.Version, r.Name, phrase.Names(history.NamesOf(dropped))))
+	plan.Warnings = append(plan.Warnings, fmt.Sprintf("once %s is good, these machines will leave %s: %s",
+		draft.Version, r.Name, phrase.Names(history.NamesOf(dropped))))
 	if !draft.Only {
-		plan.Warnings = append(plan.Warnings, "to publish versions that keep the other machines in the release, an administrator must first run: fleet team upgrade")
+		plan.Warnings = append(plan.Warnings,
+			"to publish versions that keep the other machines in the release, an administrator must first run: fleet team upgrade")
 	}
 }
 
@@ -174,7 +176,8 @@ func (draft Publication) CheckMayBringBack(r *history.Release, own teamlist.Key)
 	if member == "" {
 		return nil
 	}
-	return fault.New(fault.Refused, "version_taken_back", "%s rolled back %s=%s, and a limited key cannot publish it again", r.Rights.PersonOf(member), r.Name, version).
+	return fault.New(fault.Refused, "version_taken_back",
+		"%s rolled back %s=%s, and a limited key cannot publish it again", r.Rights.PersonOf(member), r.Name, version).
 		WithSteps(remedy.Fix("publish a new version, or ask a member with full access to publish this version again"))
 }
 
@@ -207,7 +210,8 @@ func (draft Publication) checkSame(v *history.Revision, work *history.Body) erro
 		same = bytes.Equal(digest, v.Digest) || bytes.Equal(digest, v.DigestWithoutWindow)
 	}
 	if err == nil && (!same || (work.Work.Each != "" && v.Entries == 0)) {
-		return fault.New(fault.Refused, CodeDiffers, "%s was already published with different scripts, files, options or machines, and versions cannot be changed", v.Mark()).
+		return fault.New(fault.Refused, CodeDiffers,
+			"%s was already published with different scripts, files, options or machines, and versions cannot be changed", v.Mark()).
 			WithSteps(remedy.Fix("publish this as a new version"))
 	}
 	return err

@@ -21,7 +21,8 @@ func isLeftBehind(r *history.Release, m *history.Machine, former string) bool {
 // otherwise "".
 func RenameWarning(r *history.Release, m *history.Machine, former string) string {
 	if isLeftBehind(r, m, former) {
-		return fmt.Sprintf("warning: %s was published for the name %s, so the next fleet release sync removes it from %s; to keep it, publish it again for the new name",
+		return fmt.Sprintf(
+			"warning: %s was published for the name %s, so the next fleet release sync removes it from %s; to keep it, publish it again for the new name",
 			r.Name, former, m.Name)
 	}
 	v := r.Candidates().Assign(m).Latest
@@ -30,7 +31,8 @@ func RenameWarning(r *history.Release, m *history.Machine, former string) string
 	}
 	for name, id := range v.Content.MachineIDs {
 		if id == m.ID && name != m.Name {
-			return fmt.Sprintf("warning: %s was published for the name %s, so a sync by an older fleet would remove it from %s; upgrade fleet on every workstation",
+			return fmt.Sprintf(
+				"warning: %s was published for the name %s, so a sync by an older fleet would remove it from %s; upgrade fleet on every workstation",
 				r.Name, name, m.Name)
 		}
 	}

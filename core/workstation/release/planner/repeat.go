@@ -37,7 +37,14 @@ func canRepeat(r *history.Release, v *history.Revision) bool {
 
 // PlanRepetition returns the orders that are missing for a version that is published again. The draft must have the
 // same content as "given", and canRepeat must be true.
-func PlanRepetition(r *history.Release, given *history.Revision, draft Publication, work *history.Body, machines []*history.Machine, now time.Time) (Repetition, error) {
+func PlanRepetition(
+	r *history.Release,
+	given *history.Revision,
+	draft Publication,
+	work *history.Body,
+	machines []*history.Machine,
+	now time.Time,
+) (Repetition, error) {
 	v := *given
 	// A job cannot decrypt the stored version. The job's command line has the same command and files, so use those
 	// instead.

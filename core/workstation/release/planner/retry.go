@@ -25,10 +25,12 @@ type RetryOptions struct {
 func PlanRetry(r *history.Release, live *wire.Batch, repeats map[string]bool, opts RetryOptions, now time.Time) (*Delivery, error) {
 	mark := *live.About.Release
 	if mark.Removes() {
-		return nil, fault.Usagef("cannot retry a batch that removes release %s", mark.Name).WithSteps(remedy.Fix("to repeat that", "release", "sync", "--failed"))
+		return nil, fault.Usagef("cannot retry a batch that removes release %s", mark.Name).
+			WithSteps(remedy.Fix("to repeat that", "release", "sync", "--failed"))
 	}
 	if live.About.Repeats() {
-		return nil, fault.Usagef("cannot retry this batch: it reapplies version %s to machines that already have it", mark).WithSteps(remedy.Fix("to retry the failed orders", "release", "sync", mark.Name, "--failed"))
+		return nil, fault.Usagef("cannot retry this batch: it reapplies version %s to machines that already have it", mark).
+			WithSteps(remedy.Fix("to retry the failed orders", "release", "sync", mark.Name, "--failed"))
 	}
 	if err := r.CheckExists(); err != nil {
 		return nil, err
@@ -43,7 +45,8 @@ func PlanRetry(r *history.Release, live *wire.Batch, repeats map[string]bool, op
 	v := history.Find(r.Revisions, func(v *history.Revision) bool { return v.Mark() == mark && strings.HasPrefix(live.ID, v.BatchID()) })
 	concerns := func(m MachineState) bool { return m.Latest == v || m.Target == v }
 	if v == nil || (v != r.Latest() && !slices.ContainsFunc(s, concerns) && !slices.Contains(r.InForce(), v)) {
-		return nil, fault.New(fault.Refused, wire.OrderReplaced, "this batch's version was superseded by %s", r.Mark()).WithSteps(remedy.Fix("", "release", "sync", "--failed", r.Name))
+		return nil, fault.New(fault.Refused, wire.OrderReplaced, "this batch's version was superseded by %s", r.Mark()).
+			WithSteps(remedy.Fix("", "release", "sync", "--failed", r.Name))
 	}
 	if err := cmp.Or(r.CheckNotHeld(v), r.CheckAfterGaps(v)); err != nil {
 		return nil, err

@@ -72,7 +72,8 @@ func TestRollbackConcernsOneRing(t *testing.T) { // R53
 
 func TestEachHiddenRevisionShows(t *testing.T) { // R53
 	for hidden := int64(1); hidden <= 4; hidden++ {
-		r := historytest.WithRings("v4 good role=kiosk", "v5 good ring=beta", "v4 good site=north entries", "v5 failed role=kiosk promotion", "v6 failed role=kiosk")
+		r := historytest.WithRings("v4 good role=kiosk", "v5 good ring=beta", "v4 good site=north entries",
+			"v5 failed role=kiosk promotion", "v6 failed role=kiosk")
 		r.Revisions = slices.DeleteFunc(r.Revisions, func(v *history.Revision) bool { return v.Number == hidden })
 		complete := func() bool {
 			r.Gaps = r.FindGaps(nil, wire.ReleaseReport{})

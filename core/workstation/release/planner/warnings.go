@@ -21,7 +21,8 @@ func WindowNotes(r *history.Release, work orderspec.Work, machines []*history.Ma
 		return nil
 	}
 	if !work.NotBefore.IsZero() {
-		notes = append(notes, "the time of day in --not-before does not apply to machines that come online or join later; to restrict them too, use --window 02:00-04:00")
+		notes = append(notes,
+			"the time of day in --not-before does not apply to machines that come online or join later; to restrict them too, use --window 02:00-04:00")
 	}
 	all := r.Candidates()
 	for _, m := range machines {
@@ -43,7 +44,8 @@ func DowngradeNotes(r *history.Release, p *Preview) (notes []string) {
 	}
 	for _, change := range p.Changes() {
 		if number, isOld := firstPublished[change.To]; isOld && number < firstPublished[change.From] {
-			notes = append(notes, fmt.Sprintf("warning: %s will be downgraded from %s to the earlier version %s on %s", r.Name, change.From, change.To, phrase.Names(nameset.Fold(change.Machines))))
+			notes = append(notes, fmt.Sprintf("warning: %s will be downgraded from %s to the earlier version %s on %s",
+				r.Name, change.From, change.To, phrase.Names(nameset.Fold(change.Machines))))
 		}
 	}
 	return notes

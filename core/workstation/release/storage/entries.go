@@ -53,7 +53,9 @@ func copyTag(audienceKey order.AudienceKey, name string) string {
 // acceptedObjects returns the set's documents of one kind whose names claim a signer that may add files to it. The
 // caller still verifies the signatures.
 func (s *EntrySet) acceptedObjects(kind string) []history.Object {
-	return slices.DeleteFunc(s.release.ObjectsOf(kind, s.Entries), func(o history.Object) bool { return !s.release.AcceptsEntries(s.SetID, s.release.Rights.SignerOf(o)) })
+	return slices.DeleteFunc(s.release.ObjectsOf(kind, s.Entries), func(o history.Object) bool {
+		return !s.release.AcceptsEntries(s.SetID, s.release.Rights.SignerOf(o))
+	})
 }
 
 // ReadCopies downloads the copies that are encrypted for individual machines, unless it already has.
@@ -89,7 +91,8 @@ func (s *EntrySet) ReadEntries(ctx context.Context) error {
 		return err
 	}
 	if begun := s.release.Revision(s.Entries); begun != nil && len(docs) < begun.EntryParts {
-		return fault.New(fault.Refused, history.CodeMissing, "the depot is missing per-machine files for %s", begun.Mark()).WithSteps(remedy.Fix("restore the depot, or publish a new version with --each"))
+		return fault.New(fault.Refused, history.CodeMissing, "the depot is missing per-machine files for %s", begun.Mark()).
+			WithSteps(remedy.Fix("restore the depot, or publish a new version with --each"))
 	}
 	slices.SortFunc(docs, func(x, y history.SignedDoc[history.EntriesDoc]) int { return y.Doc.At.Compare(x.Doc.At) })
 	entries := map[string]history.Entry{}
@@ -120,7 +123,8 @@ func (s *EntrySet) NoteUnknown() {
 		}
 	}
 	if len(unknown) > 0 {
-		s.shelf.Client.Progress.Notef("fleet: no machine has these names yet, so their per-machine files are kept for later: %s", phrase.Names(slices.SortedFunc(maps.Keys(unknown), nameset.Compare)))
+		s.shelf.Client.Progress.Notef("fleet: no machine has these names yet, so their per-machine files are kept for later: %s",
+			phrase.Names(slices.SortedFunc(maps.Keys(unknown), nameset.Compare)))
 	}
 }
 
@@ -242,13 +246,21 @@ func (s *EntrySet) Store(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		if err := WriteDocument(ctx, s.shelf, r, history.EntriesDoc{Header: s.shelf.Header(history.KindEntries, r.Name, s.Entries), At: time.Now().UTC(), Sealed: sealed}, "the per-machine files of "+r.Name); err != nil {
+		if err := WriteDocument(ctx, s.shelf, r, history.EntriesDoc{
+			Header: s.shelf.Header(history.KindEntries, r.Name, s.Entries),
+			At:     time.Now().UTC(),
+			Sealed: sealed,
+		}, "the per-machine files of "+r.Name); err != nil {
 			return err
 		}
 	}
 	clear(s.Added)
 	for _, part := range inParts(s.newCopies, func(e *wire.OrderEach) int { return len(e.Sealed) }) {
-		if err := WriteDocument(ctx, s.shelf, r, history.CopiesDoc{Header: s.shelf.Header(history.KindCopies, r.Name, s.Entries), At: time.Now().UTC(), Copies: part}, "the machines' copies of the per-machine files of "+r.Name); err != nil {
+		if err := WriteDocument(ctx, s.shelf, r, history.CopiesDoc{
+			Header: s.shelf.Header(history.KindCopies, r.Name, s.Entries),
+			At:     time.Now().UTC(),
+			Copies: part,
+		}, "the machines' copies of the per-machine files of "+r.Name); err != nil {
 			return err
 		}
 	}

@@ -58,7 +58,11 @@ func TestJobPassesOnEntryOfAdmissionFor24Days(t *testing.T) { // R53
 	}
 	memberSeals := func(audienceKey order.AudienceKey, digest string) {
 		h := s.Header(history.KindCopies, r.Name, set.Entries)
-		memberWrites(h, history.CopiesDoc{Header: h, At: now, Copies: map[string]*wire.OrderEach{copyTag(audienceKey, "kiosk"): {Name: set.EachName, Digest: digest}}})
+		memberWrites(h, history.CopiesDoc{
+			Header: h,
+			At:     now,
+			Copies: map[string]*wire.OrderEach{copyTag(audienceKey, "kiosk"): {Name: set.EachName, Digest: digest}},
+		})
 	}
 	kiosk := batch.EachReceiver{Name: "kiosk", AudienceKey: order.AudienceKey{Audience: "own"}, OneTime: order.AudienceKey{Audience: "admission"}}
 	jobGets := func(want string) {

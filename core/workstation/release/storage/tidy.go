@@ -75,7 +75,8 @@ func (s *Shelf) writeIndex(ctx context.Context, r *history.Release, revisions []
 	index := history.IndexDoc{Header: s.Header(history.KindIndex, r.Name, r.Head()), Lost: r.LostSpans()}
 	for _, v := range revisions {
 		index.Kept = append(index.Kept, v.Number)
-		index.Kept = append(index.Kept, slices.DeleteFunc(slices.Clone(v.Lost), r.WasRemoved)...) // keep these as gaps, so that a rollback cannot skip a lost version unnoticed
+		index.Kept = append(index.Kept, slices.DeleteFunc(slices.Clone(v.Lost),
+			r.WasRemoved)...) // keep these as gaps, so that a rollback cannot skip a lost version unnoticed
 	}
 	replaced = slices.DeleteFunc(r.ObjectsOf(history.KindIndex, 0), func(o history.Object) bool { return o.Number >= index.Number })
 	return replaced, WriteDocument(ctx, s, r, index, "the index of "+r.Name)

@@ -41,7 +41,8 @@ func unsignedError(o wire.OrderRecord) error {
 			localstate.PullStep,
 			remedy.Fix("the plane may be compromised, or one of its replicas is too old for signed results: ask its operator to update planed"),
 			remedy.Look("if the agent was rolled back or reinstalled, connect to it once", "sessions", name),
-			remedy.Fix("without SSH: run agentd id --audience on the machine, then pass its output as ADDRESS", "host", "audience", name, "ADDRESS").WithPlaceholder(),
+			remedy.Fix("without SSH: run agentd id --audience on the machine, then pass its output as ADDRESS", "host", "audience", name, "ADDRESS").
+				WithPlaceholder(),
 		)
 }
 
@@ -57,7 +58,8 @@ func refusalSteps(o wire.OrderRecord) []remedy.Step {
 		}
 	case wire.OrderListsMissing:
 		return []remedy.Step{
-			remedy.Fix("the machine is missing member lists that the order could not include; update your copy of the team's directory, and run", "team", "sync", name),
+			remedy.Fix("the machine is missing member lists that the order could not include; update your copy of the team's directory, and run",
+				"team", "sync", name),
 			remedy.Fix("if the machine refuses that too, first update its agent", "update", "--or-order", name),
 		}
 	case wire.OrderNotAllowed:
@@ -67,10 +69,14 @@ func refusalSteps(o wire.OrderRecord) []remedy.Step {
 			remedy.Fix("for a key outside a team, ask the user who added it to " + name),
 		}
 	case wire.OrderSignerExpired:
-		return []remedy.Step{remedy.Fix("the key has expired on this machine; to extend it, rerun fleet team add or fleet signers add with the same limits and a later --until")}
+		return []remedy.Step{
+			remedy.Fix("the key has expired on this machine; to extend it, rerun fleet team add or fleet signers add with the same limits and a later --until"),
+		}
 	case wire.OrderAuthorEnded:
 		if o.Release != nil {
-			return []remedy.Step{remedy.Fix("the key that published this version is no longer valid; if you trust the version", "release", "keep", o.Release.Name)}
+			return []remedy.Step{
+				remedy.Fix("the key that published this version is no longer valid; if you trust the version", "release", "keep", o.Release.Name),
+			}
 		}
 		return []remedy.Step{remedy.Fix("the key that created this order is no longer valid; if you trust the command, submit it as a new batch")}
 	case wire.OrderUnreadable, wire.OrderNotForMachine, wire.OrderJournalLost:
@@ -78,7 +84,8 @@ func refusalSteps(o wire.OrderRecord) []remedy.Step {
 			localstate.PullStep,
 			remedy.Look("the machine was reinstalled or lost its encryption key; connect to it once, then submit the order with a new ID", "sessions", name),
 			remedy.Look("if the machine has the blocker journal_lost, this prints a fix that works without a connection", "show", name),
-			remedy.Fix("without SSH: run agentd id --audience on the machine, then pass its output as ADDRESS on your workstation", "host", "audience", name, "ADDRESS").WithPlaceholder(),
+			remedy.Fix("without SSH: run agentd id --audience on the machine, then pass its output as ADDRESS on your workstation",
+				"host", "audience", name, "ADDRESS").WithPlaceholder(),
 		}
 	case wire.OrderForgotten:
 		return []remedy.Step{remedy.Look("the machine lost its record of the order; if its disk is reset on reboot, see", "show", name)}
@@ -91,9 +98,13 @@ func refusalSteps(o wire.OrderRecord) []remedy.Step {
 	case wire.OrderReleaseOlder:
 		return []remedy.Step{remedy.Look("the machine has a later version of the release; to see it", "show", name)}
 	case wire.OrderReleaseAhead:
-		return []remedy.Step{remedy.Fix("the version was signed more than an hour ahead of the plane's clock; correct the clock of the workstation that published it")}
+		return []remedy.Step{
+			remedy.Fix("the version was signed more than an hour ahead of the plane's clock; correct the clock of the workstation that published it"),
+		}
 	case wire.OrderSignedAhead:
-		return []remedy.Step{remedy.Fix("the order was signed more than an hour ahead of the plane's clock; correct the clock of the workstation that signed it")}
+		return []remedy.Step{
+			remedy.Fix("the order was signed more than an hour ahead of the plane's clock; correct the clock of the workstation that signed it"),
+		}
 	case wire.OrderReleasesFull:
 		return []remedy.Step{remedy.Look("a machine can have at most "+strconv.Itoa(wire.MaxReleases)+" releases; to see them", "show", name)}
 	case wire.OrderEachUnreadable:

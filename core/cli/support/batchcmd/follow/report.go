@@ -39,7 +39,8 @@ func NewReport(c *factory.Call, machines []lookup.Machine, prefixed, group bool)
 func NewFailureReport(c *command.Call, machines []lookup.Machine) *fanout.Report {
 	quiet := *c
 	quiet.Stdout = command.NewText(io.Discard)
-	return fanout.NewReport(factory.CallOf(&quiet), machines, fanout.Layout{Prefixed: true, Group: true, Streams: true, Live: true, Successes: fanout.NoSuccesses})
+	return fanout.NewReport(factory.CallOf(&quiet), machines,
+		fanout.Layout{Prefixed: true, Group: true, Streams: true, Live: true, Successes: fanout.NoSuccesses})
 }
 
 // MachinesOf returns the machines of the members.

@@ -256,7 +256,8 @@ func TestInterruptNamesCommandsForBatch(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
 		r := newFakeFleet(present(2)...).watch(ctx, false)
-		if r.exit != fault.Interrupted || !strings.Contains(r.errOut, "fleet order wait b\n") || !strings.Contains(r.errOut, "fleet order cancel --running b\n") {
+		if r.exit != fault.Interrupted || !strings.Contains(r.errOut, "fleet order wait b\n") ||
+			!strings.Contains(r.errOut, "fleet order cancel --running b\n") {
 			t.Errorf("watch(false): got %+v, want an interruption with hints to wait for or cancel the batch", r)
 		}
 	})

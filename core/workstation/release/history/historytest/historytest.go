@@ -82,7 +82,11 @@ func Plain(versions ...string) *history.Release {
 			continue
 		}
 		v.Judgement = history.Judgement{State: words[1], Batch: &wire.Batch{ID: v.BatchID()}}
-		r.SetBody(v, history.Body{Work: orderspec.Work{Argv: []wire.Exact{"deploy"}}, Pacing: wire.Pacing{Canary: 1}, Machines: history.Selection{Except: []string{"outside"}}})
+		r.SetBody(v, history.Body{
+			Work:     orderspec.Work{Argv: []wire.Exact{"deploy"}},
+			Pacing:   wire.Pacing{Canary: 1},
+			Machines: history.Selection{Except: []string{"outside"}},
+		})
 	}
 	return r
 }
@@ -145,7 +149,13 @@ func WithRings(revisions ...string) *history.Release {
 	for i, text := range revisions {
 		words := append(strings.Fields(text), "")
 		kind := words[3]
-		doc := history.VersionDoc{Header: history.Header{Release: r.Name, Number: int64(i + 1)}, Version: words[0], Rings: kind != "old", Previous: int64(i), Scope: []byte(words[2])}
+		doc := history.VersionDoc{
+			Header:   history.Header{Release: r.Name, Number: int64(i + 1)},
+			Version:  words[0],
+			Rings:    kind != "old",
+			Previous: int64(i),
+			Scope:    []byte(words[2]),
+		}
 		doc.Only, doc.NewEntries = kind == "only", kind == "entries"
 		if kind == "promotion" {
 			doc.Promotes = r.LastNamed(doc.Version).Number
